@@ -1,6 +1,7 @@
 //! Chooses the hosts that get a restored member, and finds their etcd settings and binaries. No I/O.
 
 use super::RestoreEtcdOptions;
+use super::steps::prepare::list_restored_paths;
 use kopsrun_backup::BackupSet;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
@@ -181,8 +182,10 @@ fn keep_old_files_out(
     state: &ClusterState,
 ) -> PlanResult<HostChoice> {
     let check = match changes.set.manifest.member_archive(&host.name) {
-        Some(archive) if host.bare => changes.check_archive(archive, host.service.version()),
-        Some(archive) => changes.check_keys(archive),
+        Some(archive) => {
+            let etcd = host.bare.then(|| host.service.version()).flatten();
+            changes.check_archive(archive, &list_restored_paths(archive, &host), etcd)
+        }
         None => Ok(()),
     };
     let Err(why) = check else {

@@ -21,6 +21,9 @@ pub(super) struct ReplacedSetFile {
     pub(super) kind: SharedFileKind,
     /// The place of the newer version, such as `on node1`.
     pub(super) place: String,
+    /// The set or the file on the controller that has the newer version. It may be from a rotation
+    /// that was rolled back. It is `None` if a host has the newer version.
+    pub(super) record: Option<String>,
 }
 
 #[derive(Default)]
@@ -58,7 +61,7 @@ impl SharedFileChanges {
         }))?;
         let mut compared = Vec::new();
         for (host, archive, files) in answers.into_iter().flatten() {
-            compared.extend(result.add_changes(files, archive, &format!("on {host}")));
+            compared.extend(result.add_changes(files, archive, &format!("on {host}"), None));
         }
         result.has_living_server = !compared.is_empty();
         result.settled.extend(compared);
@@ -73,10 +76,11 @@ impl SharedFileChanges {
         result.compare_workers(site, &archives, state)?;
         if let Some(later) = later? {
             let place = format!("in the later set {}", later.manifest.set);
+            let record = later.dir.display().to_string();
             for newer in list_server_archives(later) {
                 let archive = set.manifest.member_archive(&newer.node).unwrap_or(first);
-                let compared =
-                    result.add_changes(&NewerFiles::from_archive(newer), archive, &place);
+                let files = NewerFiles::from_archive(newer);
+                let compared = result.add_changes(&files, archive, &place, Some(record.as_str()));
                 result.settled.extend(compared);
             }
         }
@@ -91,6 +95,7 @@ impl SharedFileChanges {
                 &files,
                 first,
                 "in the cluster that this controller last saw",
+                Some("the file .seen.json below the state directory"),
             );
         }
         Ok(result)
@@ -102,6 +107,7 @@ impl SharedFileChanges {
         files: &NewerFiles,
         archive: &NodeArchive,
         place: &str,
+        record: Option<&str>,
     ) -> Vec<String> {
         let mut compared = Vec::new();
         for (path, kind, differs) in files.compare_archive(archive) {
@@ -110,6 +116,7 @@ impl SharedFileChanges {
                     path: path.clone(),
                     kind,
                     place: place.to_owned(),
+                    record: record.map(str::to_owned),
                 });
             }
             compared.push(path);
@@ -118,7 +125,8 @@ impl SharedFileChanges {
     }
 
     /// Compares the Kubernetes CA with that of some workers. It counts as replaced only if none of
-    /// them has it, because a single worker may be outdated, or of another cluster.
+    /// them has it, because a single worker may be outdated, or of another cluster. For the same
+    /// reason the workers settle nothing: the controller's records are still compared.
     fn compare_workers(
         &mut self,
         site: &ClusterSite,
@@ -158,9 +166,9 @@ impl SharedFileChanges {
                 path: path.clone(),
                 kind: SharedFileKind::Authority,
                 place: format!("on the worker {worker}"),
+                record: None,
             });
         }
-        self.settled.insert(path.clone());
         Ok(())
     }
 }

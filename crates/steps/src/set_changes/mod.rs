@@ -8,7 +8,7 @@ mod tests;
 
 pub use loss::LatestEtcdData;
 
-use files::SharedFileChanges;
+use files::{ReplacedSetFile, SharedFileChanges};
 use kopsrun_backup::manifest::NodeArchive;
 use kopsrun_backup::{BackupSet, KnownCluster};
 use kopsrun_cluster::ReleaseVersion;
@@ -26,6 +26,7 @@ use kopsrun_step_engine::{OperationError, groups};
 use kopsrun_tools::backup::record::MANIFEST_DIR;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
+use std::path::Path;
 
 /// The differences between a backup set and the cluster as it is now.
 pub struct ChangesSinceSet<'a> {
@@ -79,17 +80,22 @@ fn find_versions(host: &str, state: &ClusterState) -> PlanResult<[Option<Release
 impl ChangesSinceSet<'_> {
     /// Refuses if a host would get an old CA or an old key with this archive of the set.
     pub fn check_keys(&self, archive: &NodeArchive) -> Result<(), OperationError> {
-        self.check_files(archive, |kind| kind != SharedFileKind::Settings)
+        self.check_files(archive, |file| file.kind != SharedFileKind::Settings)
     }
 
-    /// Refuses like [`Self::check_keys`], and also if the host would get old settings, an old
-    /// Kubernetes version, or an older etcd than the other hosts with the image version `etcd`.
+    /// Refuses if a host would get an old file at or below the paths `only`, or an older etcd than
+    /// the other hosts with the image version `etcd`. The CAs always count, because they have signed
+    /// the certificates.
     pub fn check_archive(
         &self,
         archive: &NodeArchive,
+        only: &[String],
         etcd: Option<ReleaseVersion>,
     ) -> Result<(), OperationError> {
-        self.check_files(archive, |_| true)?;
+        self.check_files(archive, |file| {
+            let path = Path::new(&file.path);
+            file.kind == SharedFileKind::Authority || only.iter().any(|top| path.starts_with(top))
+        })?;
         match etcd.zip(self.etcd) {
             Some((old, new)) if old < new => Err(OperationError::new(format!(
                 "{} would get etcd {old} from {}, but the other hosts have {new}",
@@ -103,11 +109,11 @@ impl ChangesSinceSet<'_> {
     fn check_files(
         &self,
         archive: &NodeArchive,
-        is_written: fn(SharedFileKind) -> bool,
+        is_written: impl Fn(&ReplacedSetFile) -> bool,
     ) -> Result<(), OperationError> {
         let own = list_shared_files(archive);
         let changes = self.files.changes.iter();
-        let changes = changes.filter(|file| is_written(file.kind) && own.contains_key(&file.path));
+        let changes = changes.filter(|file| is_written(file) && own.contains_key(&file.path));
         let Some(file) = changes.min_by_key(|file| file.kind) else {
             return Ok(());
         };
@@ -120,9 +126,15 @@ impl ChangesSinceSet<'_> {
             file.place
         );
         let rollback = suggest_command("to get the older data afterwards", "kopsrun restore etcd");
-        Err(OperationError::new(message)
+        let mut why = OperationError::new(message)
             .hint(suggest_command("use a newer set", "kopsrun backup list"))
-            .hint(rollback.value(name).words("--rollback")))
+            .hint(rollback.value(name).words("--rollback"));
+        if let Some(record) = &file.record {
+            why = why.hint(format!(
+                "only if `{ROTATE_CERTS} --back` has undone that change: move {record} to another directory, and try again"
+            ));
+        }
+        Err(why)
     }
 }
 

@@ -32,6 +32,15 @@ fn a_key_that_a_living_host_has_replaced_is_not_brought_back() {
     let text = state.refusal(check);
     let expected = format!("the service account key {KEY}, which is different on node1");
     assert!(text.contains(&expected), "{text}");
+
+    // The key counts only if it is among the files that the host gets.
+    let check_below = |top: &str, state: &ClusterState| -> PlanResult<()> {
+        let changes = compare_set(&cluster.cx.site, &set, &["node1".to_owned()], None, state)?;
+        Ok(changes.check_archive(&set.manifest.nodes[1], &[top.to_owned()], None)?)
+    };
+    state.result(|state| check_below("/etc/ssl/etcd", state));
+    let text = state.refusal(|state| check_below("/etc/kubernetes/pki", state));
+    assert!(text.contains(&expected), "{text}");
 }
 
 #[test]

@@ -9,7 +9,7 @@ pub(super) mod keys;
 mod kubelets;
 pub(super) mod node_marks;
 mod pods;
-mod prepare;
+pub(super) mod prepare;
 mod restore;
 mod revision;
 mod start;

@@ -3,6 +3,7 @@
 use crate::restore_etcd::restore_context::RestoreContext;
 use kopsrun_backup::RestoreOptions;
 use kopsrun_backup::archive::digest;
+use kopsrun_backup::manifest::NodeArchive;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_facts::certs::etcd_files::named_paths;
@@ -116,22 +117,8 @@ async fn lacks_certificates(
     Ok(false)
 }
 
-/// Restores the certificates from the backup set, and on a bare host also the settings and the
-/// service. Creates the users first, because the archive identifies file owners by name.
-async fn files_of_set(
-    restore: &RestoreContext,
-    remote: &RemoteHost,
-    host: &RestoreHost,
-) -> Result<(), OperationError> {
-    let name = &host.name;
-    let Some(archive) = restore.set.manifest.member_archive(name) else {
-        return Err(OperationError::new(format!(
-            "{name} lacks certificates, and backup set {} has no archive of it",
-            restore.set.manifest.set
-        )));
-    };
-    restore.run_playbook_tag(host, "prepare").await?;
-
+/// Returns the paths at and below which the host gets the files of its archive.
+pub(crate) fn list_restored_paths(archive: &NodeArchive, host: &RestoreHost) -> Vec<String> {
     let mut only: Vec<String> = kopsrun_backup::PATHS
         .iter()
         .map(|&p| p.to_owned())
@@ -149,10 +136,28 @@ async fn files_of_set(
     if host.bare && !host.service.pod {
         only.extend(host.service.files().into_iter().map(|(path, _)| path));
     }
+    only
+}
+
+/// Restores the certificates from the backup set, and on a bare host also the settings and the
+/// service. Creates the users first, because the archive identifies file owners by name.
+async fn files_of_set(
+    restore: &RestoreContext,
+    remote: &RemoteHost,
+    host: &RestoreHost,
+) -> Result<(), OperationError> {
+    let name = &host.name;
+    let Some(archive) = restore.set.manifest.member_archive(name) else {
+        return Err(OperationError::new(format!(
+            "{name} lacks certificates, and backup set {} has no archive of it",
+            restore.set.manifest.set
+        )));
+    };
+    restore.run_playbook_tag(host, "prepare").await?;
 
     let options = RestoreOptions {
         check: false,
-        only,
+        only: list_restored_paths(archive, host),
         api_server_files: false,
         // The plan has already checked the origin of the set, and compared more than the CA.
         force_ca: true,
