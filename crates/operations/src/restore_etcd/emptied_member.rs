@@ -49,12 +49,11 @@ pub(crate) fn find_emptied_revision(
     Ok(has_later_set.then_some(revision))
 }
 
-/// Returns true if the restore `begun` replaces an emptied member, and a disk at `revision` may
-/// still hold that member's data. The operator may have found the real disk since.
+/// Returns true if the restore `begun` replaces an emptied member, and a disk at `revision` is
+/// behind what the cluster had. Any other disk may be the real one, which the operator has found since.
 pub(crate) fn is_emptied_disk(begun: &RestoreIntent, known: &KnownCluster, revision: i64) -> bool {
-    let is_behind = revision < known.revision;
-    let emptied = begun.emptied_revision;
-    emptied.is_some_and(|emptied| is_behind || emptied >= known.revision)
+    begun.emptied_revision.is_some()
+        && revision < known.revision
         && !known.had_cluster_id(begun.cluster_id())
 }
 
@@ -64,4 +63,29 @@ fn has_known_authorities(known: &KnownCluster, disks: &[ClusterFingerprint]) -> 
     let mut paths = disks.iter().flat_map(|disk| disk.authorities.keys());
     paths.any(|path| print.authorities.contains_key(path))
         && !disks.iter().any(|disk| disk.has_other_ca(print))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_that_is_not_behind_may_be_the_real_one() {
+        let known = KnownCluster {
+            revision: 100,
+            ..KnownCluster::default()
+        };
+        let begun = RestoreIntent {
+            set: "cluster-1".to_owned(),
+            token: "kopsrun-1".to_owned(),
+            members: Vec::new(),
+            bump: None,
+            revision: 1000,
+            emptied_revision: Some(150),
+        };
+
+        assert!(is_emptied_disk(&begun, &known, 99));
+        assert!(!is_emptied_disk(&begun, &known, 100));
+        assert!(!is_emptied_disk(&begun, &known, 900));
+    }
 }
