@@ -66,12 +66,13 @@ impl ClusterCheck<'_> {
                 ("ConfigMap", "kubeadm-config" | "cluster-info") => {
                     let text = object["data"].to_string();
                     let parts = text.split(|c: char| !(c.is_ascii_digit() || c == '.'));
+                    let mut allowed = self.control_planes.clone();
+                    // The endpoints of an external etcd are in kubeadm's configuration.
+                    if name == "kubeadm-config" {
+                        allowed.extend_from_slice(&self.members);
+                    }
                     for at in parts.filter(|part| part.starts_with("10.99.0.")) {
-                        if !self
-                            .control_planes
-                            .iter()
-                            .any(|plane| self.address(plane) == at)
-                        {
+                        if !allowed.iter().any(|host| self.address(host) == at) {
                             found.push(format!("{name} names {at}, where no control plane is"));
                         }
                     }
