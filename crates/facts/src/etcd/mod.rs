@@ -9,7 +9,6 @@ pub mod inspect_member_machine;
 pub mod member_host;
 pub mod separate_control_planes;
 pub mod status;
-pub mod stored_control_plane;
 pub mod stored_data;
 pub mod stored_learners;
 pub mod stored_members;

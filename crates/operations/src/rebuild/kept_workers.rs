@@ -17,7 +17,7 @@ use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::wording::{count_of, list_some};
 use kopsrun_step_engine::{OperationError, groups, variables};
-use kopsrun_steps::create::local_balancer;
+use kopsrun_steps::create::{has_fixed_endpoint, local_balancer};
 use std::collections::BTreeSet;
 
 /// The workers of the inventory that a rebuild doesn't join.
@@ -119,21 +119,25 @@ impl KeptWorkers {
 
     /// Returns the API endpoint of the rebuilt cluster. An inventory that names none would give each
     /// worker a local load balancer. Kept workers stay with the endpoint of the backup set instead.
+    /// The choice stays once `kubeadm init` has finished on the machine `init`.
     pub(super) fn choose_endpoint(
         &self,
         site: &ClusterSite,
         declared: &ClusterSpec,
         old: &RecordedCluster,
-        init_host: &str,
+        init: &CreationState,
     ) -> Result<ApiEndpoint, OperationError> {
+        let init_host = init.host.as_str();
         let switch = site.variable(init_host, variables::LOADBALANCER_APISERVER_LOCALHOST)?;
         let is_declared =
             switch == Some(true) || matches!(declared.endpoint, ApiEndpoint::External { .. });
-        if is_declared || self.list_hosts().is_empty() {
+        if is_declared || has_fixed_endpoint(init, &declared.endpoint) {
             return Ok(declared.endpoint.clone());
         }
 
         let adopted = old.adopt_endpoint(node::address(site, init_host));
+        let adopted = adopted
+            .filter(|endpoint| !self.list_hosts().is_empty() || has_fixed_endpoint(init, endpoint));
         Ok(adopted.unwrap_or_else(|| declared.endpoint.clone()))
     }
 
@@ -258,6 +262,7 @@ pub(super) fn to_server_address(endpoint: &ApiEndpoint) -> ServerAddress {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::rebuild::configuration::tests::recorded_cluster;
     use kopsrun_facts::test_objects::make_backup_set;
     use kopsrun_state::PlantedState;
     use kopsrun_step_engine::test_cluster::TestCluster;
@@ -329,6 +334,29 @@ mod tests {
         assert_eq!(json!(names), json!(["scaled", "w1"]));
         let names = KeptWorkers::default().list_nodes(&cluster.cx.site, &set, &nodes);
         assert!(names.is_empty(), "{names:?}");
+    }
+
+    #[test]
+    fn a_begun_rebuild_keeps_its_endpoint_when_the_workers_change() {
+        const OLD: &str = "api.example.org:6443";
+        const LOCAL: &str = "127.0.0.1:6443";
+        let cluster = TestCluster::with_inventory(INVENTORY);
+        let site = &cluster.cx.site;
+        let declared = ClusterSpec::read(site).expect("a spec");
+        let mut old = recorded_cluster();
+        old.configuration["controlPlaneEndpoint"] = json!(OLD);
+
+        let choose = |kept: &KeptWorkers, begun: &str| {
+            let lines = format!("{NODE}\njoined version 1.33.4, endpoint {begun}, pods");
+            let init = CreationState::parse("cp1", &lines);
+            let endpoint = kept.choose_endpoint(site, &declared, &old, &init);
+            endpoint.expect("an endpoint").host_and_port()
+        };
+        let mut kept = KeptWorkers::default();
+        assert_eq!(choose(&kept, OLD), OLD);
+        assert_eq!(choose(&kept, LOCAL), LOCAL);
+        kept.unreachable.push("w4".to_owned());
+        assert_eq!(choose(&kept, LOCAL), LOCAL);
     }
 
     #[test]

@@ -8,11 +8,14 @@ mod configuration;
 mod differences;
 mod external_etcd;
 mod kept_workers;
+mod leftovers;
 mod newer_versions;
 mod old_cluster;
 mod seed_files;
 mod set_contents;
 mod steps;
+
+pub(crate) use leftovers::is_installed_otherwise;
 
 use crate::Operation;
 use configuration::RebuildConfiguration;
@@ -55,6 +58,8 @@ pub struct RebuildOptions {
 pub(crate) struct RebuildFindings {
     context: Arc<RebuildContext>,
     machines: create::CreationFindings,
+    /// The empty machines that this run doesn't join.
+    left_out: Vec<String>,
     notes: Vec<String>,
 }
 
@@ -82,8 +87,10 @@ impl Operation for RebuildOptions {
 
         let (presence, kept) = find_survivors(&cx.site, &contents, state)?;
         let init_host = create::choose_init_host(&declared, &presence);
-        declared.endpoint =
-            kept.choose_endpoint(&cx.site, &declared, &contents.cluster, &init_host)?;
+        let init = state.host(&init_host).creation_state()?;
+        declared.endpoint = kept.choose_endpoint(&cx.site, &declared, &contents.cluster, init)?;
+        let left_out =
+            leftovers::list_left_out(&init_host, &declared.hosts(), &kept.list_hosts(), state)?;
 
         let configuration = RebuildConfiguration::new(&declared, &contents.cluster);
         let spec = configuration.spec;
@@ -99,8 +106,11 @@ impl Operation for RebuildOptions {
         let repository = kept.suggest_repository(&cx.site, state);
         let version = contents.cluster.version;
         let versions = compare_versions(&contents.set.manifest, version, &kept, state);
+        let old_data =
+            leftovers::require_no_old_data(&contents.cluster, &spec.control_plane_hosts, state);
         PlanChecks::default()
             .and(&silence)
+            .and(&old_data)
             .and(&versions)
             .and(&seed_files::require_named_files(&spec, &contents, state))
             .finish()?;
@@ -117,11 +127,7 @@ impl Operation for RebuildOptions {
 
         let rebuild_context = Arc::new(RebuildContext {
             cx: cx.clone(),
-            init_machine: state
-                .host(&init_host)
-                .creation_state()?
-                .machine_id()
-                .to_owned(),
+            init_machine: init.machine_id().to_owned(),
             init_host,
             kept,
             ready_workers: OnceLock::new(),
@@ -156,6 +162,7 @@ impl Operation for RebuildOptions {
         Ok(RebuildFindings {
             context: rebuild_context,
             machines,
+            left_out,
             notes: notes.concat(),
         })
     }
@@ -192,10 +199,10 @@ impl Operation for RebuildOptions {
         };
         let done = OperationReport::done(format!(
             "{result}: {}, {}",
-            describe_nodes(rebuild),
+            describe_nodes(rebuild, &facts.left_out),
             rebuild.workloads.get().map_or("", String::as_str)
         ))
-        .hints(advise_on_workers(rebuild))
+        .hints(advise_on_workers(rebuild, &facts.left_out))
         .hint(if rebuild.keeps_etcd() {
             "if the lost machines had volumes, restore them from their own backups"
         } else {
@@ -271,6 +278,12 @@ fn find_survivors(
     if let ClusterPresence::Exists { evidence } = &of_servers {
         return Err(refuse_existing_cluster(evidence).into());
     }
+    if let ClusterPresence::HalfMade { init_host, .. } = &of_servers
+        && is_installed_otherwise(state.host(init_host))?
+    {
+        let evidence = format!("{init_host} has a kubelet that no rebuild has set up");
+        return Err(refuse_existing_cluster(&evidence).into());
+    }
 
     let kept = KeptWorkers::find_workers(site, contents, state)?;
     let presence = create::find_cluster_without(site, &kept.list_hosts(), keeps_etcd, state)?;
@@ -278,9 +291,9 @@ fn find_survivors(
 }
 
 /// Counts the nodes for the last line. A kept worker is Ready only if a step has seen that.
-fn describe_nodes(rebuild: &RebuildContext) -> String {
+fn describe_nodes(rebuild: &RebuildContext, left_out: &[String]) -> String {
     let kept = rebuild.kept.list_hosts().len();
-    let new = rebuild.spec.hosts().len() - kept;
+    let new = rebuild.spec.hosts().len() - kept - left_out.len();
     if kept == 0 {
         return count_of(new, "node");
     }
@@ -292,9 +305,15 @@ fn describe_nodes(rebuild: &RebuildContext) -> String {
     )
 }
 
-/// Returns the hints that name the kept workers which were not seen Ready.
-fn advise_on_workers(rebuild: &RebuildContext) -> Vec<OperatorHint> {
+/// Returns the hints that name the kept workers which were not seen Ready, and the machines that
+/// were `left_out`.
+fn advise_on_workers(rebuild: &RebuildContext, left_out: &[String]) -> Vec<OperatorHint> {
     let mut hints = Vec::new();
+    for host in left_out {
+        let purpose = format!("{host} is empty and has NOT joined; to join it");
+        hints.push(suggest_command(purpose, "kopsrun replace-node").value(host));
+    }
+
     let ready = rebuild.ready_workers.get().cloned().unwrap_or_default();
     let living = rebuild.kept.living.iter().map(|route| &route.host);
     let unready = list_some(living.filter(|host| !ready.contains(host)));

@@ -36,7 +36,24 @@ pub(super) fn find_interrupted_rebuild(
     // A machine that can't be read must not stop the recovery of the others.
     let machines = hosts.iter();
     let machines = collect_all(machines.map(|host| state.host(host).creation_state().attempt()))?;
-    Ok(machines.into_iter().flatten().find_map(find_begun_set))
+    for machine in machines.into_iter().flatten() {
+        if let Some(set) = find_begun_set(machine)
+            && !rebuild::is_installed_otherwise(state.host(&machine.host))?
+        {
+            return Ok(Some(set));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns true if an old server is back, and the rebuild has made no node or etcd data yet. If it
+/// has, there are two clusters, and the rebuild refuses the old server by name.
+pub(super) fn is_old_server_back(servers: &[CreationState]) -> bool {
+    let is_old = |machine: &CreationState| machine.mark().is_none() && !machine.traces.is_empty();
+    let has_run = |machine: &CreationState| {
+        machine.mark().is_some() && (machine.has_kubelet() || machine.has_etcd_data())
+    };
+    servers.iter().any(is_old) && !servers.iter().any(has_run)
 }
 
 /// Returns the action that finishes an interrupted rebuild. Returns `None` if there is no such
@@ -54,9 +71,24 @@ pub(super) fn choose_resumption(
 
     let machines = hosts.iter();
     let machines = collect_all(machines.map(|host| state.host(host).creation_state().attempt()))?;
-    let machines = machines.into_iter().flatten();
-    let mut marks = machines.filter_map(CreationState::mark);
-    if !marks.any(|mark| mark.keeps_etcd) {
+    let mut servers: Vec<CreationState> = machines.into_iter().flatten().cloned().collect();
+    let keeps_etcd = servers
+        .iter()
+        .filter_map(CreationState::mark)
+        .any(|mark| mark.keeps_etcd);
+    if keeps_etcd {
+        let control_plane_hosts = groups::control_plane_hosts(site);
+        servers.retain(|machine| control_plane_hosts.contains(&machine.host));
+        servers = servers
+            .into_iter()
+            .map(CreationState::hide_etcd_traces)
+            .collect();
+    }
+
+    if is_old_server_back(&servers) {
+        return Ok(None);
+    }
+    if !keeps_etcd {
         return Ok(Some(RecoveryAction::Rebuild(set)));
     }
     let has_quorum = state.etcd_census(members)?.quorum.is_some();
@@ -100,7 +132,9 @@ fn is_empty_or_rebuilding(host: ClusterHost<'_>) -> PlanResult<bool> {
     // A control plane with unusual paths leaves no traces.
     let lacks_api_server =
         model?.is_ok_and(|model| model.component(ComponentKind::ApiServer).is_none());
-    Ok(machine.traces.is_empty() && lacks_api_server || find_begun_set(machine).is_some())
+    let is_rebuilding =
+        find_begun_set(machine).is_some() && !rebuild::is_installed_otherwise(host)?;
+    Ok(machine.traces.is_empty() && lacks_api_server || is_rebuilding)
 }
 
 impl DisasterFacts<'_> {

@@ -59,7 +59,7 @@ fn suggest_sets(sets: &[&ListedSet], is_empty: bool) -> Vec<OperatorHint> {
     for &set in sets {
         let uid = set.cluster.kube_system_uid.as_ref();
         let chosen = best.entry(uid.unwrap_or(&set.cluster_id)).or_insert(set);
-        if rank(set) > rank(*chosen) {
+        if rank(set) > rank(chosen) {
             *chosen = set;
         }
     }

@@ -1,6 +1,6 @@
 //! Tests of the refusals that keep a recovery from discarding or starting the wrong data.
 
-use super::lost_control_plane::find_interrupted_rebuild;
+use super::lost_control_plane::{find_interrupted_rebuild, is_old_server_back};
 use super::{DisasterFacts, RecoveryAction};
 use kopsrun_backup::KnownCluster;
 use kopsrun_backup::snapshot::StoredDatabase;
@@ -242,4 +242,21 @@ fn only_the_mark_of_its_first_machine_shows_an_unfinished_rebuild() {
     assert_eq!(find("a", Some("cluster-1")).as_deref(), Some("cluster-1"));
     assert_eq!(find("b", Some("cluster-1")), None, "another machine");
     assert_eq!(find("a", None), None, "a new cluster");
+}
+
+#[test]
+fn an_old_server_overrules_a_rebuild_that_has_only_set_marks() {
+    const MARK: &str = r#"mark {"init_host":"node1","init_machine":"a","origin":"set"}"#;
+    const NODE: &str = "trace /etc/kubernetes/kubelet.conf";
+    let is_back = |first: &str, second: &str| {
+        is_old_server_back(&[
+            CreationState::parse("node1", first),
+            CreationState::parse("node2", second),
+        ])
+    };
+
+    assert!(is_back(MARK, NODE));
+    assert!(!is_back(MARK, ""));
+    // The last step removes the mark of the first machine last.
+    assert!(!is_back(&format!("{MARK}\n{NODE}"), NODE));
 }

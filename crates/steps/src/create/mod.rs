@@ -22,8 +22,9 @@ pub use presence::{ClusterPresence, find_cluster, find_cluster_without};
 use crate::bundle_supply::{BundleSupply, BundleVersion};
 use crate::readiness::ReadyTimeout;
 use create_context::CreateContext;
+use kopsrun_facts::creation::CreationState;
 use kopsrun_facts::inventory_names::check_variable_names;
-use kopsrun_facts::spec::ClusterSpec;
+use kopsrun_facts::spec::{ApiEndpoint, ClusterSpec};
 use kopsrun_safe_types::foreign::HostPath;
 use kopsrun_safe_types::secret::Secret;
 use kopsrun_state::{ClusterState, PlanChecks, PlanResult};
@@ -35,8 +36,9 @@ use std::sync::Arc;
 pub const STEP_FILE: &str = "create-cluster.yml";
 
 /// The command that empties a machine. `kubeadm reset` alone leaves the pod network's
-/// configuration, interfaces and routes, so new pods would get addresses of the old cluster.
-const RESET: &str = "kubeadm reset && rm -rf /etc/cni/net.d && reboot";
+/// configuration, interfaces and routes, so new pods would get addresses of the old cluster. It also
+/// leaves the mark of an unfinished creation.
+const RESET: &str = "kubeadm reset && rm -rf /etc/cni/net.d /var/lib/kopsrun/create && reboot";
 
 /// A file for all control-plane machines. Root owns it.
 pub struct SeedFile {
@@ -94,6 +96,14 @@ pub fn choose_init_host(spec: &ClusterSpec, presence: &ClusterPresence) -> Strin
             .cloned()
             .unwrap_or_default(),
     }
+}
+
+/// Returns true if `kubeadm init` has finished on the machine `init` with this endpoint. It reads
+/// the text of `describe_fixed_settings`.
+pub fn has_fixed_endpoint(init: &CreationState, endpoint: &ApiEndpoint) -> bool {
+    let part = format!(" endpoint {},", endpoint.host_and_port());
+    let settings = init.stage("joined").unwrap_or_default();
+    init.has_joined() && settings.contains(&part)
 }
 
 /// Empty or half-made machines that can become a cluster.

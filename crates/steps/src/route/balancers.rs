@@ -12,6 +12,7 @@ use kopsrun_facts::urls::{is_loopback, url_host};
 use kopsrun_journal::EventSink;
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::tagged_playbook::vars;
+use kopsrun_step_engine::wording::count_of;
 use kopsrun_step_engine::{OperationError, RunContext, SharedStep, StepCheck};
 use kopsrun_step_engine::{groups, host_files};
 use serde_json::json;
@@ -198,6 +199,38 @@ impl UpdateBalancers {
             .undo(Self::undo)
             .undo_only_if(|handover| !handover.follows_member())
             .bind_context(&Arc::new(self))
+    }
+
+    /// Returns a step that only warns of a node that fails, and that can't be undone.
+    pub fn best_effort_step(self) -> SharedStep {
+        StepDefinition::once("balancers", Self::point_or_warn)
+            .title("Update the local load balancers")
+            .sentence("update the API server list of nginx or haproxy on each node that has one, one node at a time")
+            .bind_context(&Arc::new(self))
+    }
+
+    async fn point_or_warn(&self) -> Result<String, OperationError> {
+        let (behind, warnings) = self.outdated_balancers().await;
+        for text in warnings {
+            self.cx.warn(None, text);
+        }
+
+        let mut count = 0;
+        for outdated in behind {
+            let result = outdated.update(&self.cx).await;
+            self.cx.check_cancelled()?;
+            match result {
+                Ok(()) => count += 1,
+                Err(why) => self.cx.warn(
+                    Some(outdated.route.host.as_str()),
+                    format!(
+                        "the local load balancer was not updated ({}). Repair the machine, write the API servers into {}, and reload the load balancer",
+                        why.message, outdated.path
+                    ),
+                ),
+            }
+        }
+        Ok(format!("changed {}", count_of(count, "file")))
     }
 
     /// Returns true if the replaced host is an etcd member. Its move can't be undone, and the API

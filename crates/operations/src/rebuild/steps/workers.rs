@@ -88,15 +88,33 @@ fn plan_balancers(rebuild_context: &RebuildContext) -> Option<SharedStep> {
         later: None,
         former,
     };
-    Some(update.step())
+    Some(update.best_effort_step())
 }
 
 async fn point_kubelets(rebuild_context: &RebuildContext) -> Result<String, OperationError> {
-    let routes = rebuild_context.kept.living.iter();
-    let changes = routes.map(|route| Box::pin(point_kubelet(rebuild_context, route)));
+    let cx = &rebuild_context.cx;
+    let routes = &rebuild_context.kept.living;
+    let changes = routes
+        .iter()
+        .map(|route| Box::pin(point_kubelet(rebuild_context, route)));
+    let results = join_hosts(changes.collect()).await;
+    cx.check_cancelled()?;
+
     let mut count = 0;
-    for result in join_hosts(changes.collect()).await {
-        count += usize::from(result?);
+    for (route, result) in routes.iter().zip(results) {
+        // One broken worker must not keep the control plane from its return.
+        match result {
+            Ok(has_changed) => count += usize::from(has_changed),
+            Err(why) => cx.warn(
+                Some(route.host.as_str()),
+                format!(
+                    "the kubelet may not have the API endpoint ({}). Repair the machine, so that the server in {} leads to {}, then: systemctl restart kubelet",
+                    why.message,
+                    route.kubeconfig,
+                    rebuild_context.spec.endpoint.host_and_port()
+                ),
+            ),
+        }
     }
     Ok(format!("changed on {}", count_of(count, "worker")))
 }
