@@ -45,6 +45,9 @@ async fn run(restore: &RestoreContext) -> Result<String, OperationError> {
     if site.kubeconfig.is_none() && groups::control_plane_hosts(site).is_empty() {
         return Ok("the inventory has no control-plane host".to_owned());
     }
+    if !restore.set.manifest.has_kubernetes() && restore.newest_nodes.is_none() {
+        return Ok("the backup set has no Kubernetes objects".to_owned());
+    }
 
     let connect = async {
         let kube = node::open(site).await?;
