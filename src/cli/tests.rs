@@ -218,7 +218,8 @@ const FILES_WITH_NOTES: &str = "\
     rebuild/configuration.rs renew_certs/collect_facts.rs src/secrets_status.rs \
     restore_etcd/decide.rs schedule/job_key.rs schedule/units.rs settings_drift/node.rs \
     shadow/record.rs src/reporter.rs steps/keys.rs src/remove_keys.rs steps/stale_objects.rs \
-    src/update_apiservers.rs upgrade/check_requirements.rs upgrade_etcd/obstacles.rs";
+    src/update_apiservers.rs upgrade/check_requirements.rs upgrade_etcd/obstacles.rs \
+    set_changes/mod.rs recovery/emptied_cluster.rs recovery/lost_control_plane.rs";
 
 /// Returns true if `text` has a command without a placeholder after a colon.
 fn has_plain_command(root: &clap::Command, text: &str) -> bool {

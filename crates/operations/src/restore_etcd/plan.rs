@@ -159,9 +159,10 @@ fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), Opera
         if facts.emptied_revision.is_some() && facts.foreign.is_none() {
             let why = "the only etcd member has lost the cluster's data, and has started empty";
             let rollback = suggest_command("or restore this set over it", "kopsrun restore etcd");
+            let rollback = rollback.value(&facts.set).words("--rollback");
             return Err(OperationError::new(why)
                 .hint(suggest_command("find the best data", "kopsrun recover"))
-                .hint(rollback.value(&facts.set).words("--rollback")));
+                .hint(rollback));
         }
 
         // The revision only falls if etcd has lost its data.

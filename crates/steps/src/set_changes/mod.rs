@@ -126,9 +126,10 @@ impl ChangesSinceSet<'_> {
             file.place
         );
         let rollback = suggest_command("to get the older data afterwards", "kopsrun restore etcd");
+        let rollback = rollback.value(name).words("--rollback");
         let mut why = OperationError::new(message)
             .hint(suggest_command("use a newer set", "kopsrun backup list"))
-            .hint(rollback.value(name).words("--rollback"));
+            .hint(rollback);
         if let Some(record) = &file.record {
             why = why.hint(format!(
                 "only if `{ROTATE_CERTS} --back` has undone that change: move {record} to another directory, and try again"
