@@ -72,24 +72,16 @@ pub async fn restart(
     Ok(())
 }
 
-/// Restarts the kubelet after a restore, and before it kube-proxy if `with_proxy`. Pods keep
-/// running. Returns false, and restarts nothing, if no kubelet runs on the host.
-pub async fn restart_kubelet(
-    cx: &RunContext,
-    host: &str,
-    with_proxy: bool,
-) -> Result<bool, OperationError> {
+/// Restarts kube-proxy and then the kubelet after a restore. Pods keep running. Returns false, and
+/// restarts nothing, if no kubelet runs on the host.
+pub async fn restart_kubelet(cx: &RunContext, host: &str) -> Result<bool, OperationError> {
     let remote = cx.site.host(host).await?;
     let machine = read_machine(&remote).await?;
     let Some(kubelet) = machine.kubelet_unit().filter(|unit| unit.is_active) else {
         return Ok(false);
     };
 
-    let proxy = if with_proxy {
-        restart_proxy(cx, &remote, &machine).await
-    } else {
-        Ok(())
-    };
+    let proxy = restart_proxy(cx, &remote, &machine).await;
     remote.control_unit("restart", &kubelet.name).await?;
     proxy.map(|()| true)
 }

@@ -166,7 +166,7 @@ async fn restart_kubelets(rebuild_context: &RebuildContext) -> Result<String, Op
     let routes = &rebuild_context.kept.living;
     let restarts = routes
         .iter()
-        .map(|route| Box::pin(supervise::restart_kubelet(cx, &route.host, true)));
+        .map(|route| Box::pin(supervise::restart_kubelet(cx, &route.host)));
 
     let mut count = 0;
     for (route, result) in routes.iter().zip(join_hosts(restarts.collect()).await) {

@@ -10,17 +10,10 @@ use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::wording::count_of;
 use kopsrun_steps::supervise;
 
-pub(super) fn step(restore: &RestoreContext) -> StepDefinition<RestoreContext> {
-    let programs = if restore.is_rollback {
-        "kubelet"
-    } else {
-        "kubelet and kube-proxy"
-    };
+pub(super) fn step() -> StepDefinition<RestoreContext> {
     StepDefinition::once("kubelets", run)
-        .title(format!("Restart {programs} on all nodes"))
-        .sentence(format!(
-            "restart {programs}, whose caches are from before the restore; pods keep running"
-        ))
+        .title("Restart kubelet and kube-proxy on all nodes")
+        .sentence("restart kubelet and kube-proxy, whose caches are from before the restore; pods keep running")
 }
 
 /// Restarts the kubelets, which still watch from a revision of the old cluster and don't notice
@@ -33,13 +26,9 @@ async fn run(restore: &RestoreContext) -> Result<String, OperationError> {
     let mut names = groups::control_planes_and_workers(&restore.cx.site);
     names.extend(restore.hosts.iter().map(|host| host.name.clone()));
 
-    // An API server that stops while etcd is healthy removes its endpoint, and kube-proxy then
-    // empties that nftables chain. A restarted kube-proxy 1.34 doesn't fill a chain that already
-    // exists, so no pod would reach the API any more.
-    let with_proxy = !restore.is_rollback;
     let restart = names
         .iter()
-        .map(|name| supervise::restart_kubelet(&restore.cx, name, with_proxy));
+        .map(|name| supervise::restart_kubelet(&restore.cx, name));
 
     let mut count = 0;
     for (name, restarted) in names.iter().zip(join_all(restart).await) {

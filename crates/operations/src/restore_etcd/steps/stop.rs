@@ -2,6 +2,8 @@
 
 use crate::restore_etcd::restore_context::{PAUSE, RestoreContext};
 use futures::future::try_join_all;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::machine::{ComponentKind, ProcessSignal};
 use kopsrun_facts::etcd::inspect_member_machine::DataDirState;
 use kopsrun_facts::etcd::member_host::RestoreHost;
 use kopsrun_facts::machine::read_machine;
@@ -36,9 +38,12 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
 }
 
 async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
+    let remotes = restore.connect_all().await?;
+    if restore.is_rollback {
+        try_join_all(remotes.iter().map(|remote| kill_api_server(remote))).await?;
+    }
     restore.run_part_everywhere("stop").await?;
 
-    let remotes = restore.connect_all().await?;
     let probe = async || {
         try_join_all(remotes.iter().map(|remote| async move {
             supervise::stop_disabled_pods(remote, &read_machine(remote).await?).await
@@ -65,6 +70,22 @@ async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
             on_timeout,
         )
         .await
+}
+
+/// Ends the API server without its shutdown, in which it would remove itself from the Service
+/// `kubernetes`. kube-proxy would then empty that nftables chain, and a restarted kube-proxy 1.34
+/// doesn't fill a chain that exists, so no pod would reach the API after the restore.
+///
+/// The supervisor starts a new process, which is stopped before it serves.
+async fn kill_api_server(remote: &RemoteHost) -> Result<(), OperationError> {
+    let machine = read_machine(remote).await?;
+    let api_server = machine.component(ComponentKind::ApiServer);
+    if let Some(process) = api_server.and_then(|state| state.process.as_ref()) {
+        remote
+            .signal_process(process.pid, ProcessSignal::Kill)
+            .await?;
+    }
+    Ok(())
 }
 
 /// Starts etcd again on the hosts that have their old data in place, then the control plane.
