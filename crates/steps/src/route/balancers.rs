@@ -26,6 +26,9 @@ const FILES: &[&str] = &["/etc/nginx/nginx.conf", "/etc/haproxy/haproxy.cfg"];
 /// The maximum time that a load balancer may take to answer with its new configuration.
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(500);
+const TITLE: &str = "Update the local load balancers";
+const SENTENCE: &str =
+    "update the API server list of nginx or haproxy on each node that has one, one node at a time";
 
 #[derive(Clone)]
 pub struct UpdateBalancers {
@@ -191,11 +194,11 @@ impl UpdateBalancers {
                 "balancers-before",
                 format!("Remove {host} from the local load balancers"),
             ),
-            _ => ("balancers", "Update the local load balancers".to_owned()),
+            _ => ("balancers", TITLE.to_owned()),
         };
         StepDefinition::new(id, Self::check_balancers, Self::point)
             .title(title)
-            .sentence("update the API server list of nginx or haproxy on each node that has one, one node at a time")
+            .sentence(SENTENCE)
             .undo(Self::undo)
             .undo_only_if(|handover| !handover.follows_member())
             .bind_context(&Arc::new(self))
@@ -204,8 +207,8 @@ impl UpdateBalancers {
     /// Returns a step that only warns of a node that fails, and that can't be undone.
     pub fn best_effort_step(self) -> SharedStep {
         StepDefinition::once("balancers", Self::point_or_warn)
-            .title("Update the local load balancers")
-            .sentence("update the API server list of nginx or haproxy on each node that has one, one node at a time")
+            .title(TITLE)
+            .sentence(SENTENCE)
             .bind_context(&Arc::new(self))
     }
 

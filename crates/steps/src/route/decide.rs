@@ -7,9 +7,9 @@ use super::{RouteFindings, virtual_address};
 use kopsrun_cluster::kube;
 use kopsrun_facts::api_route::endpoint_change::{EndpointChange, LeavingControlPlane};
 use kopsrun_facts::api_route::{AddressHolder, NodeRoute};
-use kopsrun_facts::node;
 use kopsrun_facts::urls::host_and_port;
-use kopsrun_state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
+use kopsrun_facts::{control_plane, node};
+use kopsrun_state::{ClusterHost, ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::{list_texts, suggest_command};
 use kopsrun_step_engine::{OperationError, RunContext, groups};
@@ -53,7 +53,7 @@ pub fn decide(
     let change = choose_endpoint(site, leaving_node, state)?;
     if let Some(why) = find_cut_off_node(site, leaving_node, &routes, change.is_some(), state)? {
         // If its API server is already down, the clients have nothing left to lose.
-        if leaving.is_api_server_ready()? {
+        if may_serve_clients(leaving)? {
             return Err(why.into());
         }
         findings.notes.push(format!(
@@ -83,6 +83,16 @@ pub fn decide(
         findings.virtual_address = virtual_address::plan_handover(cx, leaving, routes)?;
     }
     Ok(findings)
+}
+
+/// Returns true if the host's API server is ready, or if it runs and has given no answer: it may only
+/// be slow. A machine that can't be read counts as down, because a dead one must be replaceable.
+fn may_serve_clients(host: ClusterHost<'_>) -> PlanResult<bool> {
+    if let Some(is_ready) = host.api_server_readiness()? {
+        return Ok(is_ready);
+    }
+    let machine = host.machine().attempt()?;
+    Ok(machine.is_ok_and(|machine| control_plane::api_address(machine).is_some()))
 }
 
 /// Refuses if a node would lose the API server when `leaving` goes, even after another control-plane
