@@ -42,7 +42,7 @@ pub struct ApiServerReads {
     pub custom_resources: u64,
     pub webhooks: u64,
     /// The kinds of custom resources that were not read, because they need their conversion webhook
-    /// or have no served version.
+    /// or have no served version. After `secrets rotate`, also unreadable kinds that are not encrypted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unread_kinds: Vec<String>,
 }

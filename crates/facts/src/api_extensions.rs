@@ -9,6 +9,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The resources that configure admission webhooks.
+pub const WEBHOOK_RESOURCES: [&str; 2] = [
+    "mutatingwebhookconfigurations",
+    "validatingwebhookconfigurations",
+];
+/// The API path below which [`WEBHOOK_RESOURCES`] are.
+pub const WEBHOOK_API: &str = "/apis/admissionregistration.k8s.io/v1";
+
 /// The Service of a webhook whose failure policy rejects all requests that it covers.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct WebhookService {
@@ -34,8 +42,9 @@ pub async fn list_webhook_services(
     kube: &KubeClient,
 ) -> Result<Vec<WebhookService>, OperationError> {
     let mut found = Vec::new();
-    for kind in ["mutating", "validating"] {
-        let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
+    for resource in WEBHOOK_RESOURCES {
+        let kind = resource.trim_end_matches("webhookconfigurations");
+        let path = format!("{WEBHOOK_API}/{resource}");
         let configurations = kube.objects(&path).await?.use_for_display();
         for configuration in configurations.unwrap_or_default() {
             let webhook = configuration["metadata"]["name"].as_str();

@@ -126,7 +126,8 @@ impl KeyRotation {
     }
 
     async fn back_up(&self) -> Result<String, OperationError> {
-        safety_set::take_decryptable(&self.cx, groups::servers(&self.cx.site)).await
+        safety_set::take_decryptable(&self.cx, groups::servers(&self.cx.site), &self.resources)
+            .await
     }
 
     async fn erase_history(&self) -> Result<String, OperationError> {

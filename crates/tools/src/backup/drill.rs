@@ -43,6 +43,22 @@ pub enum DrillDepth<'a> {
     EtcdData,
     /// An API server must also read the objects. The token cancels that part.
     ApiServer(&'a CancellationToken),
+    /// Like `ApiServer`, but an unreadable custom resource fails the drill only if it is among these
+    /// resources of an encryption configuration.
+    Encrypted(&'a CancellationToken, &'a [String]),
+}
+
+impl DrillDepth<'_> {
+    /// Returns true if the drill fails when it can't read the custom resource `plural.group`.
+    pub(super) fn requires_resource(self, name: &str) -> bool {
+        let Self::Encrypted(_, resources) = self else {
+            return true;
+        };
+        let group = name.split_once('.').map(|(_, group)| group);
+        resources.iter().any(|entry| {
+            entry == name || entry == "*.*" || group.is_some() && entry.strip_prefix("*.") == group
+        })
+    }
 }
 
 /// Returns the name of the set for a drill that names none: the newest with a snapshot, on the
@@ -141,7 +157,9 @@ pub async fn verify_set(
             backup_locations::sync_verification(&site.places(), set, sink).await;
             Ok(verification)
         }
-        Err(why) if matches!(depth, DrillDepth::ApiServer(stop) if stop.is_cancelled()) => Err(why),
+        Err(why) if matches!(depth, DrillDepth::ApiServer(stop) | DrillDepth::Encrypted(stop, _) if stop.is_cancelled()) => {
+            Err(why)
+        }
         Err(why) => {
             set.revoke()?;
             backup_locations::sync_verification(&site.places(), set, sink).await;
@@ -218,7 +236,7 @@ async fn serve(
 
     let checked = async {
         let compared = compare(&mut restored.etcd, snapshot_manifest, version).await?;
-        let DrillDepth::ApiServer(stop) = depth else {
+        let (DrillDepth::ApiServer(stop) | DrillDepth::Encrypted(stop, _)) = depth else {
             return Ok((seconds, compared, None));
         };
         check_key_names(set)?;
@@ -235,7 +253,7 @@ async fn serve(
         Ok((
             seconds,
             compared,
-            Box::pin(api_server.run(&restored)).await?,
+            Box::pin(api_server.run(&restored, depth)).await?,
         ))
     };
     let checked = checked.await;

@@ -16,14 +16,16 @@ pub async fn take_verified(cx: &RunContext, hosts: Vec<String>) -> Result<String
 }
 
 /// Does the work of [`take_verified`], and has an API server read all Secrets with the set's own
-/// keys. If no API server can start, the drill warns, and the result text says so.
+/// keys, and the other `encrypted` resources. If no API server can start, the drill warns, and the
+/// result text says so.
 pub async fn take_decryptable(
     cx: &RunContext,
     hosts: Vec<String>,
+    encrypted: &[String],
 ) -> Result<String, OperationError> {
     let set = take_whole_set(cx, hosts).await?;
     let programs = DrillPrograms::default();
-    let depth = DrillDepth::ApiServer(&cx.stop);
+    let depth = DrillDepth::Encrypted(&cx.stop, encrypted);
     let verification = Box::pin(drill::verify_set(&cx.site, &set, &programs, depth, cx)).await?;
 
     let name = &set.manifest.set;

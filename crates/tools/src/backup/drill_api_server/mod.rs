@@ -11,7 +11,7 @@ mod launch;
 pub(super) mod read_objects;
 pub mod trial_start;
 
-use super::drill::{DrillPrograms, note};
+use super::drill::{DrillDepth, DrillPrograms, note};
 use super::drill_host;
 use super::drill_host::RestoredEtcd;
 use etcd_directory::EtcdDirectory;
@@ -65,6 +65,7 @@ impl ApiServerDrill<'_> {
     pub(super) async fn run(
         &self,
         etcd: &RestoredEtcd,
+        depth: DrillDepth<'_>,
     ) -> Result<Option<ApiServerReads>, OperationError> {
         if !self.set.manifest.has_kubernetes() {
             let text = "the backup set has no Kubernetes objects, so no API server is started";
@@ -73,8 +74,9 @@ impl ApiServerDrill<'_> {
         }
 
         let stored = &self.snapshot.summary.resources;
-        let read =
-            |kube, has_keys| async move { read_objects::read_all(&kube, stored, has_keys).await };
+        let read = |kube, has_keys| async move {
+            read_objects::read_all(&kube, stored, has_keys, depth).await
+        };
         match self.read_anywhere(etcd, &read).await {
             Ok((reads, version)) => Ok(Some(ApiServerReads {
                 version: format!("v{version}"),

@@ -1,9 +1,11 @@
 //! Reads objects through the API server of a drill. They are counted and dropped. The snapshot says
 //! how many there must be.
 
+use crate::backup::drill::DrillDepth;
 use crate::backup::stored_objects::select::DEFINITIONS;
 use kopsrun_backup::ApiServerReads;
 use kopsrun_cluster::kube::{KubeClient, KubeError};
+use kopsrun_facts::api_extensions::WEBHOOK_RESOURCES;
 use kopsrun_facts::api_resources::{ServedResource, is_plain};
 use kopsrun_facts::settings::items;
 use kopsrun_step_engine::hint::suggest_command;
@@ -17,10 +19,6 @@ const PAGE_SIZE: u64 = 100;
 /// The time limit for one page. The API server answers before it knows the custom resources.
 const PAGE_LIMIT: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(200);
-const WEBHOOKS: [&str; 2] = [
-    "mutatingwebhookconfigurations",
-    "validatingwebhookconfigurations",
-];
 
 /// Reads all Secrets, webhook configurations and custom resources. `stored` has the number of
 /// objects in the snapshot for each resource.
@@ -28,6 +26,7 @@ pub(super) async fn read_all(
     kube: &KubeClient,
     stored: &BTreeMap<String, u64>,
     has_keys: bool,
+    depth: DrillDepth<'_>,
 ) -> Result<ApiServerReads, OperationError> {
     let count = |resource: &str| stored.get(resource).copied().unwrap_or(0);
     let failure = |what: &str, why: String| {
@@ -44,7 +43,7 @@ pub(super) async fn read_all(
             .hint(crate::backup::drill::advise_etcd_only())
     })?;
 
-    for resource in WEBHOOKS {
+    for resource in WEBHOOK_RESOURCES {
         let path = format!("/apis/admissionregistration.k8s.io/v1/{resource}");
         let add = |object: &Json| reads.webhooks += items(&object["webhooks"]).count() as u64;
         let listed = list(kube, &path, count(resource), add).await;
@@ -72,7 +71,8 @@ pub(super) async fn read_all(
             // These objects are stored in an older version. They were decrypted and decoded before
             // the webhook was called.
             Err(why) if why.contains("conversion webhook") => reads.unread_kinds.push(name),
-            Err(why) => return Err(failure(&name, why)),
+            Err(why) if depth.requires_resource(&name) => return Err(failure(&name, why)),
+            Err(_) => reads.unread_kinds.push(name),
         }
     }
     Ok(reads)
@@ -142,6 +142,17 @@ async fn read_page(kube: &KubeClient, path: &str) -> Result<Json, String> {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn a_rotation_needs_only_the_encrypted_custom_resources() {
+        let stop = tokio_util::sync::CancellationToken::new();
+        let is_required = |entry: &str| {
+            DrillDepth::Encrypted(&stop, &[entry.to_owned()]).requires_resource("things.a.io")
+        };
+        assert_eq!(["things.a.io", "*.a.io", "*.*"].map(is_required), [true; 3]);
+        assert_eq!(["secrets", "*.", "*.io"].map(is_required), [false; 3]);
+        assert!(DrillDepth::ApiServer(&stop).requires_resource("things.a.io"));
+    }
 
     #[test]
     fn custom_resources_are_listed_in_the_stored_version() {
