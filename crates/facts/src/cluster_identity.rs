@@ -17,13 +17,11 @@ use kopsrun_journal::{EventSink, RunSummary};
 use kopsrun_safe_types::foreign::JoinName;
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::run_identity::RunIdentity;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
-
-const STARTED_EMPTY: &str = "the cluster has its old CAs, but OTHER DATA: etcd may have lost its disk and started empty. \
-     From now on this controller takes it for the real cluster; see \"The only member has started empty\" in docs/disaster-recovery.md";
 
 /// Returns the fingerprint of the live cluster. Each CA is read from the first host that has it.
 pub async fn live(etcd: &EtcdCluster, cluster_id: u64) -> ClusterFingerprint {
@@ -88,10 +86,6 @@ pub async fn note_seen(
     };
 
     let written = KnownClusters::read(&site.backups).and_then(|mut known| {
-        let before = known.0.get(&site.cluster);
-        if before.is_some_and(|before| has_started_empty(&before.fingerprint, &now.fingerprint)) {
-            sink.warn(None, STARTED_EMPTY.to_owned());
-        }
         known.note(&site.cluster, now);
         known.write(&site.backups)
     });
@@ -105,16 +99,65 @@ pub async fn note_seen(
     }
 }
 
-/// Returns true if a cluster has its old CAs, but the data of a new Kubernetes.
-fn has_started_empty(before: &ClusterFingerprint, now: &ClusterFingerprint) -> bool {
-    let uids = before
-        .kube_system_uid
-        .as_ref()
-        .zip(now.kube_system_uid.as_ref());
-    let mut paths = now.authorities.keys();
-    uids.is_some_and(|(old, new)| old != new)
-        && paths.any(|path| before.authorities.contains_key(path))
-        && !now.has_other_ca(before)
+/// Refuses the backup of an etcd that has lost the known cluster's data. That backup would become
+/// the newest set, and `recover` would no longer notice the loss.
+pub async fn check_known_data(
+    site: &ClusterSite,
+    etcd: &EtcdCluster,
+    view: &ClusterView,
+) -> Result<(), OperationError> {
+    let now = read_live_cluster(etcd, view).await;
+    if find_lost_cluster(site, &now, view).is_none() {
+        return Ok(());
+    }
+
+    let why = "the cluster has its old CAs, but OTHER DATA: etcd may have lost its disk and started empty. No backup is taken";
+    let purpose = "only if you want to keep the running cluster instead of the old one";
+    Err(OperationError::new(why)
+        .hint(suggest_command("get the old data back", "kopsrun recover"))
+        .hint(suggest_command(purpose, "kopsrun backup create").words("--other-cluster")))
+}
+
+/// Deletes the records because of which [`check_known_data`] would refuse.
+pub async fn forget_lost_cluster(site: &ClusterSite) -> Result<(), OperationError> {
+    let (etcd, _) = status::open(site).await?;
+    let view = status::after_election(&etcd).await?;
+    let now = read_live_cluster(&etcd, &view).await;
+
+    // Several inventories may have a record of the same cluster.
+    while let Some(lost) = find_lost_cluster(site, &now, &view) {
+        let mut known = KnownClusters::read(&site.backups)?;
+        known.0.retain(|_, seen| *seen != lost);
+        known.write(&site.backups)?;
+    }
+    Ok(())
+}
+
+/// Returns the known cluster whose data the running etcd has lost. An unreadable record must not
+/// prevent a backup, and [`note_seen`] warns of it.
+fn find_lost_cluster(
+    site: &ClusterSite,
+    now: &KnownCluster,
+    view: &ClusterView,
+) -> Option<KnownCluster> {
+    let before = last_seen(site, std::slice::from_ref(&now.fingerprint)).ok()??;
+    has_started_empty(&before, now, view.members.len()).then_some(before)
+}
+
+/// Returns true if a cluster has its old CAs, but the data of a new Kubernetes. Without a UID to
+/// compare, the sign is an only member whose revision has fallen.
+fn has_started_empty(before: &KnownCluster, now: &KnownCluster, members: usize) -> bool {
+    let old = &before.fingerprint;
+    let new = &now.fingerprint;
+    let has_other_data = if old.kube_system_uid.is_some() && new.kube_system_uid.is_some() {
+        old.kube_system_uid != new.kube_system_uid
+    } else {
+        // The revision is 0 if the member doesn't answer.
+        members == 1 && (1..before.revision).contains(&now.revision)
+    };
+
+    let mut paths = new.authorities.keys();
+    has_other_data && paths.any(|path| old.authorities.contains_key(path)) && !new.has_other_ca(old)
 }
 
 /// Saves the etcd version after an upgrade, so that `backup list` can show which sets are too old.
@@ -174,8 +217,14 @@ pub async fn of_live(
     etcd: &EtcdCluster,
     view: &ClusterView,
 ) -> Result<KnownCluster, OperationError> {
+    let now = read_live_cluster(etcd, view).await;
+    Ok(KnownClusters::read(&site.backups)?.with_history(now))
+}
+
+/// Returns the state of the live cluster, without what the controller remembers of it.
+async fn read_live_cluster(etcd: &EtcdCluster, view: &ClusterView) -> KnownCluster {
     let status = || view.members.iter().filter_map(|s| s.status.as_ref());
-    let now = KnownCluster {
+    KnownCluster {
         at: Timestamp::now(),
         fingerprint: live(etcd, view.cluster_id).await,
         earlier: BTreeSet::new(),
@@ -185,8 +234,7 @@ pub async fn of_live(
             .map(|s| s.version.clone())
             .next()
             .unwrap_or_default(),
-    };
-    Ok(KnownClusters::read(&site.backups)?.with_history(now))
+    }
 }
 
 /// Returns the fingerprints on the machines of a cluster that is down: their CAs, and the cluster
@@ -384,15 +432,24 @@ mod tests {
 
     #[test]
     fn other_data_under_the_same_ca_is_an_empty_start() {
-        let make_print = |uid: &str, key: &str| ClusterFingerprint {
-            kube_system_uid: Some(uid.to_owned()),
-            authorities: [("/ca.crt".to_owned(), key.to_owned())].into(),
-            ..ClusterFingerprint::default()
+        let make_cluster = |uid: Option<&str>, key: &str, revision: i64| KnownCluster {
+            fingerprint: ClusterFingerprint {
+                kube_system_uid: uid.map(str::to_owned),
+                authorities: [("/ca.crt".to_owned(), key.to_owned())].into(),
+                ..ClusterFingerprint::default()
+            },
+            revision,
+            ..KnownCluster::default()
         };
-        let before = make_print("a", "old");
+        let before = make_cluster(Some("a"), "old", 100);
+        let is_emptied = |now: KnownCluster| has_started_empty(&before, &now, 1);
 
-        assert!(has_started_empty(&before, &make_print("b", "old")));
-        assert!(!has_started_empty(&before, &make_print("a", "old")));
-        assert!(!has_started_empty(&before, &make_print("b", "new")));
+        assert!(is_emptied(make_cluster(Some("b"), "old", 200)));
+        assert!(!is_emptied(make_cluster(Some("a"), "old", 50)));
+        assert!(!is_emptied(make_cluster(Some("b"), "new", 50)));
+
+        assert!(is_emptied(make_cluster(None, "old", 1)));
+        assert!(!is_emptied(make_cluster(None, "old", 100)));
+        assert!(!is_emptied(make_cluster(None, "old", 0)));
     }
 }

@@ -8,7 +8,7 @@ use crate::cli::encryption_args::{EncryptionArgs, KeyChoice};
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
-use crate::facts::backup_catalog;
+use crate::facts::{backup_catalog, cluster_identity};
 use crate::step_engine::cluster_site::ClusterSite;
 use crate::step_engine::wording::count_of;
 use crate::tools::backup;
@@ -43,6 +43,9 @@ pub(super) struct CreateBackupArgs {
     /// Also archive this file or directory of the nodes (can be repeated)
     #[arg(long = "path", value_name = "PATH")]
     more: Vec<String>,
+    /// Accept a cluster that was created again with the old CAs
+    #[arg(long)]
+    other_cluster: bool,
     #[command(flatten)]
     operation: OperationArgs,
 }
@@ -59,6 +62,9 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
             && has_sets_of_other_keys(&site).await;
 
         let taken = async {
+            if args.other_cluster {
+                Box::pin(cluster_identity::forget_lost_cluster(&site)).await?;
+            }
             let what = backup::CreateBackupOptions {
                 hosts,
                 more: args.more.clone(),

@@ -1,6 +1,6 @@
 //! Plans a recovery after the only etcd member has lost its data, and has started again empty.
 
-use super::{DisasterFacts, RecoveryAction};
+use super::{DisasterFacts, RecoveryAction, describe_source};
 use crate::restore_etcd::emptied_member::{find_emptied_revision, is_emptied_disk};
 use crate::restore_etcd::facts::RestoreIntent;
 use kopsrun_facts::etcd::detect_quorum::AnsweringMajority;
@@ -48,11 +48,7 @@ impl DisasterFacts<'_> {
         };
 
         notes.push(finding);
-        notes.push(format!(
-            "best recovery source: the backup taken {}, at revision {}",
-            set.taken.strftime("%F %T UTC"),
-            set.revision
-        ));
+        notes.push(describe_source(set));
         if let Some(newest) = sets.last().filter(|newest| newest.taken > set.taken) {
             let name = &newest.name;
             notes.push(format!(
@@ -76,10 +72,13 @@ impl DisasterFacts<'_> {
 
         Ok(why
             .hint(suggest_command("list all sets", "kopsrun backup list"))
-            .hint(suggest_command(
-                "only if you want to keep the running cluster instead of the old one",
-                "kopsrun backup create",
-            )))
+            .hint(
+                suggest_command(
+                    "only if you want to keep the running cluster instead of the old one",
+                    "kopsrun backup create",
+                )
+                .words("--other-cluster"),
+            ))
     }
 
     /// Returns true if this restore replaces an emptied member, whose data is still on the disk.

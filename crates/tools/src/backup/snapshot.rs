@@ -45,7 +45,7 @@ pub async fn import(
 }
 
 /// Connects to etcd and chooses the member from which to take a snapshot. Reports unreachable
-/// hosts, alarms, a lost quorum and the chosen member.
+/// hosts, alarms, a lost quorum and the chosen member. Refuses an etcd that has started empty.
 pub async fn choose(
     site: &ClusterSite,
     sink: &dyn EventSink,
@@ -64,6 +64,7 @@ pub async fn choose(
     }
 
     let source = source(&etcd, &view, sink).await?;
+    Box::pin(cluster_identity::check_known_data(site, &etcd, &view)).await?;
     if source.without_majority {
         let text = "quorum is lost: the latest writes may be missing from this snapshot";
         note(MessageLevel::Warning, text.to_owned());
