@@ -7,6 +7,7 @@ use super::templates::name_role;
 use super::{ClusterHost, ClusterState, PlanResult};
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_cluster::kube::ConfigMap;
 use kopsrun_cluster::machine::{ComponentKind, ComponentState};
 use kopsrun_facts::api_route::declared_endpoint::ConfiguredEndpoint;
 use kopsrun_facts::configuration::declared::{DeclaredNodeFiles, PatchFiles};
@@ -41,6 +42,18 @@ impl ClusterState {
             let document = document.unwrap_or_default();
             Ok(document.pointer(pointer).cloned().unwrap_or_default())
         })
+    }
+
+    /// Returns a whole ConfigMap, or `None` if it doesn't exist.
+    pub fn config_map(
+        &self,
+        namespace: &'static str,
+        name: &'static str,
+    ) -> PlanResult<Option<&ConfigMap>> {
+        self.observe_secret(&["config_maps", namespace, name], async move |reader| {
+            Ok(reader.kube().await?.config_map(namespace, name).await?)
+        })
+        .map(Option::as_ref)
     }
 
     /// Returns the settings that the inventory had when the cluster last matched it.

@@ -59,9 +59,16 @@ fn a_rollback_keeps_the_newest_nodes_and_leaves_no_lock() {
     lab.declare(&both, &["node4"]);
     lab.succeed(&["add-node", "node2", "--yes"]);
     lab.succeed(&["remove-node", "node4", "--yes"]);
+    let config = ["-n=kube-system", "configmap/kubelet-config"];
+    let patch = r#"-p={"data":{"newer":"kept"}}"#;
+    lab.patiently(&["kubectl", "patch", config[0], config[1], patch]);
     let ran = lab.kopsrun(&["restore", "etcd", &set, "--rollback", "--yes"]);
     eprintln!("{ran}");
     ran.says(0, &["2 members with the same"]);
+
+    let field = "-o=jsonpath={.data.newer}";
+    let newer = lab.patiently(&["kubectl", "get", config[0], config[1], field]);
+    assert_eq!(newer.trim(), "kept");
 
     let role = "node-role.kubernetes.io/control-plane";
     let names = "-o=jsonpath={.items[*].metadata.name}";

@@ -22,6 +22,8 @@ pub struct LatestEtcdData {
     pub revision: Option<(i64, String)>,
     /// The hosts through which a quorum answers. There are none without a quorum.
     pub serving_hosts: Vec<String>,
+    /// True if the ConfigMaps that describe the machines were read, and are written again afterwards.
+    pub keeps_config_maps: bool,
 }
 
 /// Returns the note on the lost time and writes, and one on the objects if etcd can still be read.

@@ -9,14 +9,16 @@ mod tests;
 pub use loss::LatestEtcdData;
 
 use files::{ReplacedSetFile, SharedFileChanges};
-use kopsrun_backup::manifest::NodeArchive;
+use jiff::Timestamp;
+use kopsrun_backup::manifest::{NodeArchive, SetManifest};
 use kopsrun_backup::{BackupSet, KnownCluster};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_facts::certs::shared_files::{SharedFileKind, list_shared_files};
 use kopsrun_facts::spec::ClusterSpec;
-use kopsrun_journal::{RunEnd, RunState};
+use kopsrun_journal::{RunEnd, RunState, RunSummary};
+use kopsrun_safe_types::foreign::JoinName;
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::suggest_command;
@@ -64,16 +66,58 @@ pub fn compare_set<'a>(
     })
 }
 
+/// Returns true if a run of `command` on this controller has finished after the set was taken.
+pub fn has_run_since(set: &SetManifest, command: &str, state: &ClusterState) -> PlanResult<bool> {
+    Ok(find_run_since(set, command, state)?.is_some())
+}
+
+/// Returns the newest of the runs that [`has_run_since`] looks for.
+fn find_run_since<'a>(
+    set: &SetManifest,
+    command: &str,
+    state: &'a ClusterState,
+) -> PlanResult<Option<&'a RunSummary>> {
+    let runs = state.cluster_runs().attempt()?.unwrap_or_default();
+    Ok(runs.iter().rfind(|run| {
+        run.meta.command == command
+            && run.last > set.taken
+            && run.state == RunState::Ended(RunEnd::Done)
+            && !run.meta.only_plans()
+    }))
+}
+
 /// Returns the versions in the images of the host's API server and of its etcd member.
 fn find_versions(host: &str, state: &ClusterState) -> PlanResult<[Option<ReleaseVersion>; 2]> {
     let host = state.host(host);
     let api_server = host.machine()?.component(ComponentKind::ApiServer);
-    let kubernetes = api_server.and_then(|component| {
-        let name = component.config.image.as_deref()?.split('@').next()?;
-        ReleaseVersion::parse(name.rsplit_once(':')?.1)
-    });
+    let image = api_server.and_then(|component| component.config.image.as_deref());
+    let kubernetes = image.and_then(ReleaseVersion::parse_image);
     let etcd = host.etcd_service(EtcdClusterKind::Main)?;
     Ok([kubernetes, etcd.and_then(|service| service.version())])
+}
+
+/// Refuses a set with keys from before a rotation that no host shows any more. The set may be all
+/// that is left of the cluster, so the operator can put the run's `record` away.
+fn check_rotation(
+    set: &BackupSet,
+    command: &str,
+    started: Timestamp,
+    record: &Path,
+) -> Result<(), OperationError> {
+    let manifest = &set.manifest;
+    if started <= manifest.taken || manifest.nodes.iter().all(NodeArchive::is_of_worker) {
+        return Ok(());
+    }
+
+    Err(OperationError::new(format!(
+        "{} would bring back OLD KEYS: `{command}` ran after the backup, and no host has its keys",
+        manifest.set
+    ))
+    .hint(suggest_command("use a newer set", "kopsrun backup list"))
+    .hint(format!(
+        "only if no newer set is left: move {} to another directory, and try again. Afterwards, run `{command}` again",
+        record.display()
+    )))
 }
 
 /// The refusals of a plan that would write files of the set to a machine.
@@ -141,7 +185,8 @@ impl ChangesSinceSet<'_> {
 
 /// The notes of a plan.
 impl ChangesSinceSet<'_> {
-    /// Returns the notes with which a plan begins. The first says what will be lost.
+    /// Returns the notes with which a plan begins. The first says what will be lost. Refuses if the
+    /// set would undo a rotation.
     pub fn describe_changes(
         &self,
         latest: &LatestEtcdData,
@@ -153,7 +198,7 @@ impl ChangesSinceSet<'_> {
         let rotations = self.describe_rotations(state);
 
         let mut notes = loss?;
-        notes.extend(self.describe_machines(&mut unknown));
+        notes.extend(self.describe_machines(latest, &mut unknown));
         notes.extend(rotations?);
         notes.extend(self.describe_hosts(&mut unknown));
         notes.extend(add_ons?);
@@ -164,7 +209,11 @@ impl ChangesSinceSet<'_> {
     }
 
     /// Describes the keys, the versions and the settings that the machines keep.
-    fn describe_machines(&self, unknown: &mut Vec<&'static str>) -> Vec<String> {
+    fn describe_machines(
+        &self,
+        latest: &LatestEtcdData,
+        unknown: &mut Vec<&'static str>,
+    ) -> Vec<String> {
         let manifest = &self.set.manifest;
         let mut notes = Vec::new();
         let mut kinds: BTreeSet<_> = self.files.changes.iter().map(|file| file.kind).collect();
@@ -181,15 +230,23 @@ impl ChangesSinceSet<'_> {
 
         let version = manifest.kubernetes_version.as_deref();
         match version.and_then(ReleaseVersion::parse).zip(self.kubernetes) {
+            Some((old, new)) if old != new && latest.keeps_config_maps => notes.push(format!(
+                "the machines keep Kubernetes v{new}, but kube-proxy and CoreDNS go back to their images of v{old}"
+            )),
             Some((old, new)) if old != new => notes.push(format!(
                 "the machines keep Kubernetes v{new}, but the ConfigMaps kubeadm-config and kubelet-config and the add-ons \
                  go back to v{old}. Correct them before you add or upgrade a node"
             )),
+            _ if latest.keeps_config_maps => {}
             _ if has_new_settings && manifest.has_kubernetes() => notes.push(
                 "the machines keep their newer settings, but those in ConfigMaps go back; afterwards: kopsrun apply --plan"
                     .to_owned(),
             ),
             _ => {}
+        }
+        if latest.keeps_config_maps {
+            let note = "not set back: the ConfigMaps kubeadm-config, kubelet-config, kube-proxy and cluster-info";
+            notes.push(note.to_owned());
         }
 
         let snapshot = manifest.snapshot.as_ref();
@@ -204,27 +261,21 @@ impl ChangesSinceSet<'_> {
         notes
     }
 
-    /// Warns of rotations whose new keys may be lost with the machines. This is no refusal, because
-    /// the set may then be all that is left of the cluster.
+    /// Warns of rotations whose new keys may be lost with the machines, and refuses if that is certain.
     fn describe_rotations(&self, state: &ClusterState) -> PlanResult<Vec<String>> {
         if self.files.has_living_server {
             return Ok(Vec::new());
         }
 
-        let runs = state.cluster_runs().attempt()?.unwrap_or_default();
-        let has_run = |command: &&str| {
-            runs.iter().any(|run| {
-                run.meta.command == *command
-                    && run.last > self.set.manifest.taken
-                    && run.state == RunState::Ended(RunEnd::Done)
-                    && !run.meta.only_plans()
-            })
-        };
-        let commands = [ROTATE_CERTS, ROTATE_SECRETS].into_iter().filter(has_run);
-        let notes = commands.map(|command| {
-            format!("OLD KEYS may be valid again: `{command}` ran after the backup, and no host has its keys. Run it again afterwards")
-        });
-        Ok(notes.collect())
+        let mut notes = Vec::new();
+        for command in [ROTATE_CERTS, ROTATE_SECRETS] {
+            if let Some(run) = find_run_since(&self.set.manifest, command, state)? {
+                let record = self.site.runs.entry(&run.meta.id);
+                check_rotation(self.set, command, run.meta.started, &record)?;
+                notes.push(format!("OLD KEYS may be valid again: `{command}` ended after the backup was taken. If the set lacks its keys, run it again afterwards"));
+            }
+        }
+        Ok(notes)
     }
 
     /// Describes the hosts that have entered or left the inventory.

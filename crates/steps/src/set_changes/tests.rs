@@ -44,6 +44,20 @@ fn a_key_that_a_living_host_has_replaced_is_not_brought_back() {
 }
 
 #[test]
+fn only_a_rotation_that_began_after_the_set_is_known_to_be_lost() {
+    let set = make_backup_set(&["node1"], &[KEY]);
+    let check = |seconds: i64| {
+        let started = set.manifest.taken + jiff::SignedDuration::from_secs(seconds);
+        check_rotation(&set, ROTATE_SECRETS, started, Path::new("/runs/1"))
+    };
+
+    // A rotation takes sets of its own, which may have its keys.
+    assert!(check(-60).is_ok());
+    let why = check(60).expect_err("a refusal");
+    assert!(why.message.contains("OLD KEYS: `secrets rotate`"), "{why}");
+}
+
+#[test]
 fn a_loss_that_cannot_be_counted_is_unknown() {
     let cluster = TestCluster::new();
     let set = make_backup_set(&[], &[]);
@@ -51,7 +65,7 @@ fn a_loss_that_cannot_be_counted_is_unknown() {
     let mut describe = |revision: i64| {
         let latest = LatestEtcdData {
             revision: Some((revision, "found on etcd1".to_owned())),
-            serving_hosts: Vec::new(),
+            ..LatestEtcdData::default()
         };
         state.result(|state| {
             let mut unknown = Vec::new();

@@ -6,6 +6,7 @@ use kopsrun_backup::BackupSet;
 use kopsrun_facts::encryption::{EncryptionFile, EncryptionKey, SECRETS, describe_key};
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::{OperationError, StepCheck, groups};
 
@@ -19,11 +20,13 @@ pub(in crate::restore_etcd) struct KeyAddition {
 }
 
 /// Returns the encryption configurations that need more keys, and notes for the plan. A node that
-/// can't be read is named in a note and left out, because nothing here may prevent a restore.
+/// can't be read is named in a note and left out. Refuses if a key of the snapshot is known to be
+/// lost, unless `accepts_loss` is true.
 pub(in crate::restore_etcd) fn find_additions(
     site: &ClusterSite,
     set: &BackupSet,
     hosts: &[String],
+    accepts_loss: bool,
     state: &ClusterState,
 ) -> PlanResult<(Vec<KeyAddition>, Vec<String>)> {
     let control_plane_hosts = groups::control_plane_hosts(site);
@@ -54,9 +57,10 @@ pub(in crate::restore_etcd) fn find_additions(
     let Ok(used) = state.snapshot_keys(set).attempt()? else {
         return Ok((Vec::new(), notes));
     };
-    let archived_file = archived_file?
-        .unwrap_or(None)
-        .filter(|file| !file.has_kms());
+    let archived_file = archived_file?;
+    let has_read_all = notes.is_empty() && archived_file.is_ok();
+    let archived_file = archived_file.unwrap_or(None).filter(|file| !file.has_kms());
+
     let installed = nodes
         .iter()
         .flat_map(|node| node.file.iter().chain(&node.retired));
@@ -72,9 +76,16 @@ pub(in crate::restore_etcd) fn find_additions(
     let lost = used
         .keys()
         .filter(|id| needed.iter().all(|key| key.id() != **id));
-    notes.extend(lost.map(|id| {
-        format!("neither the set nor a node has the key {}: objects that are encrypted with it can't be read after the restore", describe_key(Some(id)))
-    }));
+    for id in lost {
+        let loss = format!(
+            "neither the set nor a node has the key {}: objects that are encrypted with it can't be read after the restore",
+            describe_key(Some(id))
+        );
+        if has_read_all && !accepts_loss {
+            return Err(refuse_lost_key(set, loss).into());
+        }
+        notes.push(loss);
+    }
 
     // If some Secrets are not encrypted, the API servers also need the `identity` provider.
     let secrets = set
@@ -103,6 +114,14 @@ pub(in crate::restore_etcd) fn find_additions(
         notes.push("the API servers get the older encryption keys of this set; to remove them afterwards: kopsrun secrets rotate".to_owned());
     }
     Ok((additions, notes))
+}
+
+fn refuse_lost_key(set: &BackupSet, loss: String) -> OperationError {
+    let accept = suggest_command("or accept their loss", "kopsrun restore etcd");
+    let accept = accept.value(&set.manifest.set).words("--unverified");
+    OperationError::new(loss)
+        .hint(suggest_command("use a newer set", "kopsrun backup list"))
+        .hint(accept)
 }
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {

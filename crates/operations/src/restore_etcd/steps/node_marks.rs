@@ -3,13 +3,16 @@
 //!
 //! A kubelet whose Node is missing registers it at its next start, without role and taints. So such
 //! a Node is created here, before the kubelets restart. The kubelet then takes it over.
+//!
+//! The ConfigMaps that describe the machines are recorded and written together with the marks.
 
+use super::config_maps::{read_live_maps, write_newest_maps};
 use crate::restore_etcd::COMMAND;
 use crate::restore_etcd::restore_context::{PAUSE, RestoreContext};
 use http::Method;
 use jiff::Timestamp;
 use kopsrun_backup::BackupSet;
-use kopsrun_cluster::kube::{self, CORDON, KubeClient, Node, NodeTaint, cordoned_by};
+use kopsrun_cluster::kube::{self, CORDON, ConfigMap, KubeClient, Node, NodeTaint, cordoned_by};
 use kopsrun_facts::fence::OUT_OF_SERVICE;
 use kopsrun_facts::machine::read_machine;
 use kopsrun_facts::node;
@@ -38,6 +41,8 @@ pub(crate) const INTENT: &str = "nodes.json";
 pub(crate) struct NewestNodes {
     read_at: Timestamp,
     nodes: Vec<Node>,
+    /// The ConfigMaps that describe the machines, or `None` if they could not be read.
+    pub(crate) config_maps: Option<Vec<ConfigMap>>,
 }
 
 /// Returns the live nodes if `is_live` is true and Kubernetes answers, or else those that an
@@ -54,6 +59,7 @@ pub(crate) fn find_newest_nodes(
         return Ok(Some(NewestNodes {
             read_at: state.now(),
             nodes: nodes.to_vec(),
+            config_maps: read_live_maps(state)?,
         }));
     }
 
@@ -83,7 +89,7 @@ async fn run(restore: &RestoreContext) -> Result<String, OperationError> {
     match connect_and_set(restore).await {
         Ok(result) => Ok(result),
         Err(why) => {
-            let text = format!("the roles and taints of the nodes are not set yet: {why}");
+            let text = format!("the newest roles, taints and ConfigMaps are not set yet: {why}");
             restore.note(MessageLevel::Warning, text);
             Ok("left to the last step".to_owned())
         }
@@ -134,6 +140,7 @@ pub(super) async fn set_marks(
         copy_roles(restore, kube, &nodes, &hosts).await?;
     }
 
+    write_newest_maps(kube, newest.config_maps.as_deref().unwrap_or_default()).await?;
     run.write_file(INTENT, b"null").map_err(|error| {
         OperationError::new(format!("{INTENT} of this run can't be written: {error}"))
     })
