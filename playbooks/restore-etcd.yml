@@ -8,6 +8,7 @@
 #   tag restore        restore the snapshot and configure the new etcd cluster
 #   tag start          start etcd; this can't be undone
 #   kopsrun            raise the etcd revision, and verify that all members have the same data
+#   kopsrun            if kubespray's control-plane machines are all empty: install them from the set, with the tags prepare, tools and runtime of add-node.yml
 #   tag control-plane  start the Kubernetes control plane again, as static pods or as services
 #   kopsrun            restart the kubelet and kube-proxy on all nodes, and take a new backup
 # If the restore is rolled back before etcd starts:

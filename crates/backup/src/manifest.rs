@@ -376,8 +376,8 @@ impl NodeArchive {
             .iter()
             .filter_map(|f| Some((&*f.path, f.certificate.as_ref()?)))
             .filter(|(path, c)| c.ca && !path.starts_with("/usr/"))
-            // The CA of a webhook or of an identity provider says nothing about the cluster.
-            .filter(|(path, _)| !self.is_extra(path))
+            // The CA of a webhook, an identity provider or a registry says nothing about the cluster.
+            .filter(|(path, _)| !self.is_extra(path) && !path.starts_with("/etc/containerd/"))
             .map(|(path, c)| (path, c.spki_sha256.as_str()))
             .collect()
     }

@@ -8,7 +8,9 @@ use super::manifest::{EntryKind, FileEntry, NodeArchive};
 use crate::fingerprint::abbreviate_key;
 use indexmap::IndexMap;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::machine::layout::{KUBEADM_KUBELET_CONFIG, MACHINE_SETTINGS, MANIFESTS};
+use kopsrun_cluster::machine::layout::{
+    KUBEADM_KUBELET_CONFIG, KUBESPRAY_SETTINGS, MACHINE_SETTINGS, MANIFESTS,
+};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,7 +67,10 @@ pub fn same_authorities(
 /// restores certificates doesn't expect the old settings of the container runtime to return.
 fn is_for_successor(path: &str) -> bool {
     let is_below = |known: &&str| Path::new(path).starts_with(known);
-    MACHINE_SETTINGS.iter().any(is_below)
+    MACHINE_SETTINGS
+        .iter()
+        .chain(KUBESPRAY_SETTINGS)
+        .any(is_below)
         && ![MANIFESTS, KUBEADM_KUBELET_CONFIG].iter().any(is_below)
 }
 

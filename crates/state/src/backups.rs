@@ -3,6 +3,7 @@
 use super::{ClusterState, PlanResult};
 use kopsrun_backup::snapshot::objects::{ResourceDifference, count_encrypted, diff_revisions};
 use kopsrun_backup::{ArchivedHost, BackupSet, PlainFile, ProviderKey, SetListing};
+use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_facts::backup_catalog::SetCatalog;
 use kopsrun_facts::encryption::EncryptionFile;
 use kopsrun_facts::etcd::etcd_service::EtcdService;
@@ -138,6 +139,26 @@ impl ClusterState {
             Ok(text.and_then(|text| EncryptionFile::parse(text.expose())))
         })
         .map(Option::as_ref)
+    }
+
+    /// Returns the text of a file in the host's archive, or `None` if the archive doesn't have it.
+    pub fn archived_text(
+        &self,
+        set: &BackupSet,
+        host: &str,
+        path: &str,
+    ) -> PlanResult<Option<&str>> {
+        let key = ["archived_text", &set.manifest.set, host, path];
+        let set = set.clone();
+        let host = host.to_owned();
+        let path = path.to_owned();
+        self.observe_secret(&key, async move |reader| {
+            let archive = ArchivedHost::open(&set, &host, &reader.site.backup_keys)?;
+            let content = archive.read(&path).await;
+            let content = content.map_err(|error| OperationError::from_host_io(&host, error))?;
+            Ok(content.map(|bytes| String::from_utf8_lossy(bytes.expose()).into_owned()))
+        })
+        .map(Option::as_deref)
     }
 
     /// Returns the etcd service that the host had when the set was taken. Returns `None` if the set

@@ -4,7 +4,9 @@
 
 use super::{ClusterHost, PlanResult};
 use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_facts::host::read_checksums;
 use kopsrun_step_engine::OperationError;
+use std::collections::BTreeMap;
 
 impl<'a> ClusterHost<'a> {
     /// Returns the text of a file, or `None` if it doesn't exist.
@@ -17,6 +19,16 @@ impl<'a> ClusterHost<'a> {
             Ok(content.map(|bytes| String::from_utf8_lossy(bytes.expose()).into_owned()))
         })
         .map(Option::as_deref)
+    }
+
+    /// Returns the SHA-256 of each of the `paths` that exists.
+    pub fn checksums_of_paths(self, paths: &[&str]) -> PlanResult<&'a BTreeMap<String, String>> {
+        let key = ["checksums_of_paths", &format!("{paths:?}")];
+        let paths: Vec<_> = paths.iter().map(ToString::to_string).collect();
+        self.observe_secret(&key, async move |remote| {
+            let paths: Vec<_> = paths.iter().map(String::as_str).collect();
+            read_checksums(remote, &paths).await
+        })
     }
 
     /// Returns a line for each of the `paths` that exists: its mode, owner, group and path.

@@ -76,6 +76,22 @@ pub const CONTROL_PLANE_SETTINGS: &[&str] = &[
     "/etc/kubernetes/secrets_encryption.yaml",
 ];
 
+/// The files of a kubespray control-plane node that no package brings, and that no flag of the API
+/// server names. A complete backup set has them, because all such nodes may be lost at once.
+pub const KUBESPRAY_SETTINGS: &[&str] = &[
+    "/etc/systemd/system/containerd.service",
+    "/etc/systemd/system/kubelet.service",
+    "/etc/systemd/system/k8s-certs-renew.service",
+    "/etc/systemd/system/k8s-certs-renew.timer",
+    "/usr/local/bin/k8s-certs-renew.sh",
+    ETCDCTL_SCRIPT,
+    "/etc/containerd/certs.d",
+    "/etc/crictl.yaml",
+    "/etc/kubernetes/kubescheduler-config.yaml",
+    "/etc/kubernetes/cloud_config",
+    "/etc/kubernetes/patches",
+];
+
 /// The files that a complete backup set has of every node. Only these and [`MACHINE_SETTINGS`] are
 /// read from a worker node.
 pub const NODE_SETTINGS: &[&str] = &[

@@ -147,6 +147,14 @@ fn is_shared_sysctl(key: &str) -> bool {
 
 impl NodeSystem {
     pub async fn read(remote: &RemoteHost, query: &SystemQuery) -> Result<Self, OperationError> {
+        Ok(Self::parse(&Self::read_text(remote, query).await?))
+    }
+
+    /// Returns the text for [`Self::parse`].
+    pub async fn read_text(
+        remote: &RemoteHost,
+        query: &SystemQuery,
+    ) -> Result<String, OperationError> {
         let [files, programs, named, commands] =
             [&query.files, &query.programs, &query.named, &query.commands].map(|words| {
                 let words: Vec<_> = words
@@ -164,7 +172,7 @@ impl NodeSystem {
             query.check == ProgramCheck::Checksum,
             include_str!("read_node.sh")
         );
-        Ok(Self::parse(&remote.script(&script).await?))
+        Ok(remote.script(&script).await?)
     }
 
     /// Parses the output of `read_node.sh`. Unknown lines and unsafe values are ignored.

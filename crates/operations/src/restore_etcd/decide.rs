@@ -5,7 +5,7 @@ use super::choose_hosts::{ChosenHosts, choose_control_plane_hosts, choose_hosts}
 use super::emptied_member::{find_emptied_revision, is_emptied_disk};
 use super::facts::{RestoreFacts, RestoreIntent};
 use super::restore_context::RestoreContext;
-use super::{COMMAND, INTENT, RestoreEtcdOptions, RestoreFindings, plan, steps};
+use super::{COMMAND, INTENT, RestoreEtcdOptions, RestoreFindings, lost_nodes, plan, steps};
 use kopsrun_backup::manifest::SnapshotManifest;
 use kopsrun_backup::{BackupSet, ClusterFingerprint, KnownCluster};
 use kopsrun_cluster::ReleaseVersion;
@@ -54,18 +54,28 @@ pub(super) fn decide(
     let token = format!("kopsrun-{}", cx.run.id());
     let plan = plan::plan(&facts, &options.overrides, &token)?;
     check_resumed_run(cx.run.id(), &plan.intent, state)?;
-    let loss_notes = if plan.running {
-        Ok(Vec::new())
-    } else {
-        changes.describe_changes(&input.find_latest_data(&facts)?, state)
-    };
 
     // An emptied cluster has no nodes, or only those that have registered without their marks.
     let is_live = facts.quorum.is_some() && !plan.running && facts.emptied_revision.is_none();
-    let newest_nodes = steps::node_marks::find_newest_nodes(set, is_live, state);
+    let newest_nodes = steps::node_marks::find_newest_nodes(set, is_live, state)?;
+    let loss_notes = if plan.running {
+        Ok(Vec::new())
+    } else {
+        let mut latest = input.find_latest_data(&facts)?;
+        let newest = newest_nodes.as_ref();
+        latest.keeps_config_maps = newest.is_some_and(|newest| newest.config_maps.is_some());
+        changes.describe_changes(&latest, state)
+    };
+
     let (control_plane_hosts, unreached_notes) = choose_control_plane_hosts(site, state)?;
     let all_hosts = member_host::all_hosts(&chosen.hosts, &control_plane_hosts);
-    let (keys, key_notes) = steps::keys::find_additions(site, set, &all_hosts, state)?;
+    let accepts_loss = options.overrides.unverified || plan.running;
+    let (keys, key_notes) =
+        steps::keys::find_additions(site, set, &all_hosts, accepts_loss, state)?;
+    let members = member_host::all_hosts(&chosen.hosts, &[]);
+    let lost_nodes = lost_nodes::plan_nodes(site, &changes, &members, state)?;
+    let node_notes = lost_nodes.iter().flat_map(|node| node.notes.clone());
+    let node_notes = node_notes.collect();
 
     let restore = RestoreContext {
         // A client from before the restore must not be used after it.
@@ -75,6 +85,7 @@ pub(super) fn decide(
         hosts: chosen.hosts,
         control_plane_hosts,
         keys,
+        lost_nodes,
         intent: plan.intent,
         running: plan.running,
         is_rollback: options.overrides.rollback,
@@ -87,7 +98,7 @@ pub(super) fn decide(
         },
         verified: OnceLock::new(),
         pods: Default::default(),
-        newest_nodes: newest_nodes?,
+        newest_nodes,
         health: OnceLock::new(),
     };
     restore.check_step_file(state)?;
@@ -99,6 +110,7 @@ pub(super) fn decide(
         data_notes,
         unreached_notes,
         key_notes,
+        node_notes,
     ];
     Ok(RestoreFindings {
         context: Arc::new(restore),

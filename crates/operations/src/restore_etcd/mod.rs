@@ -8,6 +8,7 @@ mod choose_hosts;
 pub(crate) mod decide;
 pub(crate) mod emptied_member;
 pub(crate) mod facts;
+pub(crate) mod lost_nodes;
 mod plan;
 mod restore_context;
 mod restored_cluster;
@@ -256,6 +257,7 @@ mod tests {
             hosts: Vec::new(),
             control_plane_hosts: Vec::new(),
             keys: Vec::new(),
+            lost_nodes: Vec::new(),
             intent: facts::RestoreIntent {
                 set: options.set.clone(),
                 token: String::new(),

@@ -1,6 +1,7 @@
 //! The state and the helpers that all steps of an etcd restore share.
 
 use super::facts::RestoreIntent;
+use super::lost_nodes::LostNode;
 use futures::future::{join_all, try_join_all};
 use indexmap::IndexMap;
 use kopsrun_backup::{BackupSet, KnownCluster, PlainFile};
@@ -34,6 +35,8 @@ pub(super) struct RestoreContext {
     /// The control-plane nodes that run no etcd member.
     pub(super) control_plane_hosts: Vec<String>,
     pub(super) keys: Vec<super::steps::keys::KeyAddition>,
+    /// The empty machines that get their control plane back from the set.
+    pub(super) lost_nodes: Vec<LostNode>,
     pub(super) intent: RestoreIntent,
     /// True if the restored cluster was already serving when this run began.
     pub(super) running: bool,

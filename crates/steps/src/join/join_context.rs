@@ -25,7 +25,7 @@ use serde_json::Value as Json;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-pub(super) const STEP_FILE: &str = "add-node.yml";
+pub const STEP_FILE: &str = "add-node.yml";
 pub(super) const PAUSE: Duration = Duration::from_millis(300);
 
 /// A machine that is becoming a node.

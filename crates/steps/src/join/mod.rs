@@ -26,7 +26,9 @@ mod undo;
 mod with_kubespray;
 
 pub use decide::decide;
+pub use join_context::STEP_FILE;
 pub use replaced_node::{ReplacedNode, state_before_replacement};
+pub use steps::send_programs;
 
 use crate::create::prepare::MachinePreparation;
 use crate::readiness;

@@ -19,7 +19,9 @@ pub use drill_api_server::trial_start;
 
 use futures::future::join_all;
 use kopsrun_backup::{BackupSet, FullBackup, NodeSources, SetEncryption, SnapshotSource};
-use kopsrun_cluster::machine::layout::{CONTROL_PLANE_SETTINGS, MACHINE_SETTINGS, NODE_SETTINGS};
+use kopsrun_cluster::machine::layout::{
+    CONTROL_PLANE_SETTINGS, KUBESPRAY_SETTINGS, MACHINE_SETTINGS, NODE_SETTINGS,
+};
 use kopsrun_cluster::{RemoteHostError, etcd::kube_object};
 use kopsrun_facts::certs::etcd_files::{self, EtcdFileScope};
 use kopsrun_facts::cluster_identity;
@@ -102,6 +104,7 @@ async fn take_set_of_kind(
         .collect();
     let mut paths = worker_paths.clone();
     paths.extend(CONTROL_PLANE_SETTINGS.iter().map(ToString::to_string));
+    paths.extend(KUBESPRAY_SETTINGS.iter().map(ToString::to_string));
 
     let complete = FullBackup {
         kind,

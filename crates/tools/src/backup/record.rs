@@ -8,10 +8,13 @@ use futures::future::join_all;
 use kopsrun_backup::AddedFiles;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::KubeClient;
+use kopsrun_cluster::machine::layout::KUBESPRAY_PKI;
 use kopsrun_facts::copy_binary::SHA256;
+use kopsrun_facts::host::has_path;
 use kopsrun_facts::node;
 use kopsrun_facts::settings;
 use kopsrun_facts::spec::ClusterSpec;
+use kopsrun_facts::template::node_system::{NodeSystem, SystemQuery};
 use kopsrun_journal::EventSink;
 use kopsrun_safe_types::foreign::FileName;
 use kopsrun_step_engine::OperationError;
@@ -27,6 +30,11 @@ pub(crate) const NODE_FILE: &str = "/kopsrun/node.json";
 /// Only the archives of control-plane nodes have this file and [`MANIFEST_DIR`].
 pub(crate) const CLUSTER_FILE: &str = "/kopsrun/cluster.json";
 pub const MANIFEST_DIR: &str = "/kopsrun/manifests/";
+/// The text for [`NodeSystem::parse`]. Only the archives of kubespray's control-plane nodes have it.
+pub const SYSTEM_FILE: &str = "/kopsrun/system.txt";
+/// The programs that kubespray installs without packages.
+const LOOSE_PROGRAMS: &str =
+    "kubelet kubeadm kubectl crictl containerd containerd-shim-runc-v2 runc crun ctr nerdctl";
 
 /// kubeadm's ConfigMaps in kube-system, each with the key of its document.
 pub const CONFIG_MAPS: [(&str, &str); 3] = [
@@ -135,6 +143,17 @@ pub(crate) async fn collect_files(
         return files;
     }
 
+    for remote in &remotes {
+        let host = &remote.name;
+        if !control_plane_hosts.contains(host) || !files.contains_key(host) {
+            continue;
+        }
+        match read_system(remote).await {
+            Ok(file) => files.entry(host.clone()).or_default().extend(file),
+            Err(why) => warn(&format!("the programs of {host}"), &why.message),
+        }
+    }
+
     let mut shared = Vec::new();
     if ask_api {
         match tokio::time::timeout(API_LIMIT, read_cluster(site)).await {
@@ -161,6 +180,20 @@ pub(crate) async fn collect_files(
         }
     }
     files
+}
+
+/// Returns [`SYSTEM_FILE`] with its content, or `None` if kubespray has not set up the host.
+async fn read_system(remote: &RemoteHost) -> Result<Option<(String, Vec<u8>)>, OperationError> {
+    if !has_path(remote, KUBESPRAY_PKI).await? {
+        return Ok(None);
+    }
+    let query = SystemQuery {
+        programs: ["/opt/cni/bin".to_owned()].into(),
+        commands: LOOSE_PROGRAMS.split(' ').map(str::to_owned).collect(),
+        ..SystemQuery::default()
+    };
+    let text = NodeSystem::read_text(remote, &query).await?;
+    Ok(Some((SYSTEM_FILE.to_owned(), text.into_bytes())))
 }
 
 /// Returns a manifest's path in the archive. It is numbered because the order matters, and because

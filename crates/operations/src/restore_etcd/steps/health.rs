@@ -3,7 +3,7 @@
 use super::node_marks;
 use crate::restore_etcd::restore_context::{PAUSE, RestoreContext};
 use kopsrun_cluster::common_cause::shorten_list;
-use kopsrun_cluster::kube::{KubeClient, Node, is_ready};
+use kopsrun_cluster::kube::{KubeClient, NODE_LEASES, Node, is_ready};
 use kopsrun_facts::fence::is_out_of_service;
 use kopsrun_facts::node;
 use kopsrun_facts::workloads::WorkloadSet;
@@ -17,7 +17,6 @@ use std::time::Duration;
 
 /// The time that nodes and pods get to become Ready. It is short, because some may never do so.
 const READY_LIMIT: Duration = Duration::from_secs(20);
-const NODE_LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 
 /// The end of the run's last line, and the hints that follow from it.
 pub(crate) struct RestoredHealth {

@@ -3,6 +3,7 @@
 mod aside;
 mod authorities;
 mod backup;
+mod config_maps;
 mod control_plane;
 pub(super) mod health;
 pub(super) mod keys;
@@ -10,6 +11,7 @@ mod kubelets;
 pub(super) mod node_marks;
 mod pods;
 pub(super) mod prepare;
+mod reinstall;
 mod restore;
 mod revision;
 mod start;
@@ -39,13 +41,11 @@ pub(super) fn steps(restore: &Arc<RestoreContext>) -> Vec<SharedStep> {
         aside::step(),
         restore::step(),
     ];
+    let etcd = [start::step(), revision::step(), verify::step()];
     let cluster = [
-        start::step(),
-        revision::step(),
-        verify::step(),
         control_plane::step(),
         node_marks::step(restore),
-        kubelets::step(restore),
+        kubelets::step(),
         authorities::step(),
         pods::step(),
         backup::step(),
@@ -58,6 +58,10 @@ pub(super) fn steps(restore: &Arc<RestoreContext>) -> Vec<SharedStep> {
             all.push(keys::step());
         }
         all.extend(data);
+    }
+    all.extend(etcd);
+    if !restore.lost_nodes.is_empty() {
+        all.push(reinstall::step());
     }
     all.extend(cluster);
     all.into_iter()

@@ -6,6 +6,8 @@ mod prepare_machine;
 mod prove_machine;
 mod start_kubelet;
 
+pub use prepare_machine::send_programs;
+
 use super::JoinFindings;
 use super::join_context::NewNode;
 use crate::order::NodeParts;

@@ -18,7 +18,7 @@ use kopsrun_facts::template::node_files::NodeFile;
 use kopsrun_facts::template::node_system::NodeProgram;
 use kopsrun_journal::EventSink;
 use kopsrun_step_engine::step::StepDefinition;
-use kopsrun_step_engine::{OperationError, SharedStep, StepCheck};
+use kopsrun_step_engine::{OperationError, RunContext, SharedStep, StepCheck};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -267,34 +267,45 @@ impl JoinContext {
             return Ok(());
         }
 
-        let paths: Vec<_> = missing.iter().map(|program| quote(&program.path)).collect();
-        let paths = paths.join(" ");
-        let calls = missing
-            .iter()
-            .map(|program| {
-                format!(
-                    "receive {} {} {}",
-                    quote(&program.path),
-                    program.size,
-                    quote(&program.sha256)
-                )
-            })
-            .collect::<Vec<_>>()
-            .join("\n");
-
         let source = self.connect_template().await?;
-        let total = missing.iter().map(|program| program.size).sum();
-        let meter = ProgressMeter::new(
-            &self.cx,
-            &format!("programs from {} to {}: ", source.name, new_node.host),
-        );
-        let receive = format!("{SHA256}\n{RECEIVE}\n{calls}\nwait");
-        Ok(source
-            .pipe_to(&paths, &format!("cat {paths}"), remote, &receive, |count| {
-                meter.add(count, total);
-            })
-            .await?)
+        send_programs(&self.cx, &source, remote, &missing).await
     }
+}
+
+/// Copies programs from `source` to `remote` in one stream. `remote` accepts each only with its
+/// checksum, so `source` need not be trusted.
+pub async fn send_programs(
+    cx: &RunContext,
+    source: &RemoteHost,
+    remote: &RemoteHost,
+    missing: &[&NodeProgram],
+) -> Result<(), OperationError> {
+    let paths: Vec<_> = missing.iter().map(|program| quote(&program.path)).collect();
+    let paths = paths.join(" ");
+    let calls = missing
+        .iter()
+        .map(|program| {
+            format!(
+                "receive {} {} {}",
+                quote(&program.path),
+                program.size,
+                quote(&program.sha256)
+            )
+        })
+        .collect::<Vec<_>>()
+        .join("\n");
+
+    let total = missing.iter().map(|program| program.size).sum();
+    let meter = ProgressMeter::new(
+        cx,
+        &format!("programs from {} to {}: ", source.name, remote.name),
+    );
+    let receive = format!("{SHA256}\n{RECEIVE}\n{calls}\nwait");
+    Ok(source
+        .pipe_to(&paths, &format!("cat {paths}"), remote, &receive, |count| {
+            meter.add(count, total);
+        })
+        .await?)
 }
 
 /// Returns the programs that the machine lacks, or has with another checksum.
