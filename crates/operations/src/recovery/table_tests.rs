@@ -379,6 +379,11 @@ fn describe_plan(cell: DisasterCell) -> String {
 
 /// Returns the actions or the refusal for a recording in which the `survivors` have etcd data.
 fn describe_recorded_plan(recording: EditedRecording, survivors: &[String]) -> String {
+    describe_plan_at(recording, survivors, 500)
+}
+
+/// Does the same with databases at this `revision`.
+fn describe_plan_at(recording: EditedRecording, survivors: &[String], revision: i64) -> String {
     let recording: StateRecording = serde_json::from_value(recording.0).expect("a state");
     let mut cluster = TestCluster::new();
     let site = recording.to_site(&cluster.cx.site).expect("a site");
@@ -387,7 +392,7 @@ fn describe_recorded_plan(recording: EditedRecording, survivors: &[String]) -> S
     let mut state = PlantedState::new(&cluster.cx);
     for host in survivors {
         let database: Result<StoredDatabase, String> = Ok(StoredDatabase {
-            revision: 500,
+            revision,
             applied: None,
             voters: Vec::new(),
             learners: Vec::new(),
@@ -425,6 +430,27 @@ fn each_loss_in_each_layout_has_its_plan() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn one_of_three_members_that_has_started_empty_is_replaced() {
+    let describe = |revision: i64| {
+        let cell = DisasterCell {
+            size: 3,
+            layout: RecordedLayout::Stacked,
+            loss: PlantedLoss::MemberData,
+            has_new_addresses: false,
+        };
+        let hosts = cell.list_etcd_hosts();
+        let mut recording = EditedRecording::load_cluster(cell);
+        recording.stop_members(&hosts, &hosts[..2]);
+        describe_plan_at(recording, &hosts[2..], revision)
+    };
+
+    let plan = describe(1);
+    assert!(plan.starts_with("etcd remove "), "{plan}");
+    assert!(plan.ends_with(", replace-node node3"), "{plan}");
+    assert_eq!(describe(500), "start etcd and the control plane");
 }
 
 /// Returns the plan for an only member that runs at `revision`, and has `uid` as the fact about

@@ -18,6 +18,8 @@ enum MemberRepair {
     Start,
     /// The host has a member, but its replacement is not complete.
     FinishReplacement,
+    /// The member with this ID has lost its data and has started empty, so etcd crashes there.
+    RemoveEmptied(u64),
     /// The host has no member of the running cluster. `is_lost` is true if its old member can't run.
     Replace {
         is_lost: bool,
@@ -213,6 +215,13 @@ impl DisasterFacts<'_> {
                 MemberRepair::Start => stopped = true,
                 // Finish a partial replacement first, because etcd allows only one learner.
                 MemberRepair::FinishReplacement => missing.insert(0, name.clone()),
+                MemberRepair::RemoveEmptied(id) => {
+                    plan.notes
+                        .push(format!("etcd on {name} has lost its data, and can't run"));
+                    plan.actions
+                        .push(RecoveryAction::RemoveMember(format!("{id:x}")));
+                    missing.push(name.clone());
+                }
                 MemberRepair::Replace { is_lost } => {
                     missing.push(name.clone());
                     if is_lost {
@@ -263,11 +272,23 @@ impl DisasterFacts<'_> {
             || self.state.lacks_node(self.site, name)?
         {
             Ok(MemberRepair::FinishReplacement)
+        } else if seen.status.is_none() && self.has_applied_nothing(name)? {
+            Ok(MemberRepair::RemoveEmptied(seen.member.id))
         } else if !seen.healthy() || host.control_plane_fault()?.is_some() {
             Ok(MemberRepair::Start)
         } else {
             Ok(MemberRepair::None)
         }
+    }
+
+    /// Returns true if the host's database is a new one. A kubelet or systemd starts a member again
+    /// that has lost its data. It gets its old ID, and the leader takes its log for granted.
+    fn has_applied_nothing(&self, name: &str) -> PlanResult<bool> {
+        let Some((host, _)) = self.data.iter().find(|(host, _)| host.name == name) else {
+            return Ok(false);
+        };
+        let stored = self.state.host(name).stored_database(host)?.as_ref();
+        Ok(stored.is_ok_and(|stored| stored.revision <= 1 && stored.applied.unwrap_or(0) == 0))
     }
 
     /// Returns true if an API server has an outdated list for events. If the etcd for events can't
