@@ -54,6 +54,7 @@ pub(super) fn run(args: &RebuildArgs, context: &CommandContext) -> Result<u8, Cl
         set: args.operation.resolve_set(&args.set, context)?,
         isolated: args.isolated,
         workload_timeout: ReadyTimeout(args.workload_timeout),
+        ..RebuildOptions::default()
     };
     let mode = args.planning.mode();
     args.operation.execute(options, mode, &site, context)

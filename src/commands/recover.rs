@@ -65,6 +65,7 @@ pub(super) fn run(args: &RecoverClusterArgs, context: &CommandContext) -> Result
         path: context
             .variable("PATH")
             .map_or_else(Vec::new, |path| std::env::split_paths(path).collect()),
+        ..RecoverOptions::default()
     };
     let mode = args.planning.mode();
     let site = args.planning.site(&args.operation, context)?;

@@ -197,6 +197,9 @@ impl Operation for ControlPlaneMove<'_> {
         let mut notes = vec![format!(
             "{old} is the only control-plane node: {new} joins first, then all nodes are switched to it"
         )];
+        if self.options.in_place {
+            notes.push("--in-place has no effect, because the machine is another one".to_owned());
+        }
         notes.extend(leave.plan_part().notes);
 
         Ok(MoveFindings {

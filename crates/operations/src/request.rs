@@ -4,6 +4,7 @@
 use crate::Operation;
 use crate::move_control_plane::ControlPlaneMove;
 use crate::recovery::{self, RecoverOptions};
+use crate::replace_node::ReplaceOptions;
 use crate::{OperationRequest, driver};
 use kopsrun_facts::copy_binary;
 use kopsrun_journal::{EventSink, RunEnd, RunMeta};
@@ -70,6 +71,27 @@ impl RequestOptions for RecoverOptions {
 
     fn try_plan(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<()> {
         self.plan_start(cx, state).map(drop)
+    }
+}
+
+/// Runs the operation that `replace-node` stands for. The only control-plane node is recovered if
+/// its machine is empty, and is moved by two runs if another machine takes its place.
+async fn execute_replacement(
+    options: &ReplaceOptions,
+    cx: &RunContext,
+) -> Result<OperationReport, OperationStop> {
+    let is_lost = Box::pin(recovery::takes_over(options, cx));
+    if cx.read_before_steps(is_lost).await? {
+        let recover = RecoverOptions {
+            ready_timeout: options.ready_timeout,
+            ..RecoverOptions::default()
+        };
+        return recover.execute(cx).await;
+    }
+
+    match ControlPlaneMove::find(options, &cx.site) {
+        Some(found) => Box::pin(found.execute_move(cx)).await,
+        None => Box::pin(driver::execute(options, cx)).await,
     }
 }
 
@@ -141,19 +163,10 @@ impl OperationRequest {
             };
             cx.read_before_steps(identify).await?;
 
-            if let Self::ReplaceNode(options) = self
-                && cx
-                    .read_before_steps(Box::pin(recovery::takes_over(options, cx)))
-                    .await?
-            {
-                return Box::pin(RecoverOptions::default().run_actions(cx)).await;
+            match self {
+                Self::ReplaceNode(options) => Box::pin(execute_replacement(options, cx)).await,
+                _ => self.execute(cx).await,
             }
-            if let Self::ReplaceNode(options) = self
-                && let Some(found) = ControlPlaneMove::find(options, &cx.site)
-            {
-                return Box::pin(found.execute_move(cx)).await;
-            }
-            self.execute(cx).await
         };
 
         let span = tracing::debug_span!("operation", command = self.command());

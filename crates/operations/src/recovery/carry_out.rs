@@ -209,6 +209,7 @@ impl RecoverOptions {
             RecoveryAction::Rebuild(set) | RecoveryAction::RebuildBesideEtcd(set) => {
                 OperationRequest::from(RebuildOptions {
                     set,
+                    ready_timeout: self.ready_timeout,
                     ..RebuildOptions::default()
                 })
             }
@@ -217,6 +218,7 @@ impl RecoverOptions {
             RecoveryAction::RemoveMember(id) => MemberChange::Remove(id).into(),
             RecoveryAction::ReplaceNode(node) => OperationRequest::from(ReplaceOptions {
                 node,
+                ready_timeout: self.ready_timeout,
                 ..ReplaceOptions::default()
             }),
         };

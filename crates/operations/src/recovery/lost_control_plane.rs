@@ -1,9 +1,10 @@
 //! Plans a recovery when all control-plane machines are empty: a rebuild where the layout allows
 //! one, and advice where it doesn't.
 
-use super::{DisasterFacts, RecoveryAction, describe_unreached};
+use super::{DisasterFacts, RecoveryAction, describe_source, describe_unreached};
 use crate::rebuild;
 use crate::replace_node::ReplaceOptions;
+use crate::restore_etcd::lost_nodes::list_lost_hosts;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_facts::backup_catalog::ListedSet;
 use kopsrun_facts::creation::CreationState;
@@ -14,6 +15,7 @@ use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
 use kopsrun_step_engine::report::OperationStop;
 use kopsrun_step_engine::{OperationError, RunContext, groups};
+use kopsrun_steps::drain::DrainSettings;
 use kopsrun_steps::host_key;
 
 /// Returns the backup set of the rebuild that was begun on this machine, or `None` if there is none.
@@ -24,19 +26,12 @@ fn find_begun_set(machine: &CreationState) -> Option<String> {
 }
 
 /// Returns the backup set of an unfinished rebuild, or `None` if no host shows one. The machines
-/// keep their marks until the last step, so another controller finds it too. A report has no marks.
+/// keep their marks until the last step, so another controller finds it too.
 pub(super) fn find_interrupted_rebuild(
-    hosts: &[String],
+    machines: &[CreationState],
     state: &ClusterState,
 ) -> PlanResult<Option<String>> {
-    if state.is_for_report() {
-        return Ok(None);
-    }
-
-    // A machine that can't be read must not stop the recovery of the others.
-    let machines = hosts.iter();
-    let machines = collect_all(machines.map(|host| state.host(host).creation_state().attempt()))?;
-    for machine in machines.into_iter().flatten() {
+    for machine in machines {
         if let Some(set) = find_begun_set(machine)
             && !rebuild::is_installed_otherwise(state.host(&machine.host))?
         {
@@ -63,15 +58,20 @@ pub(super) fn choose_resumption(
     members: &[String],
     state: &ClusterState,
 ) -> PlanResult<Option<RecoveryAction>> {
-    let mut hosts = separate_control_planes::list(site);
-    hosts.extend_from_slice(members);
-    let Some(set) = find_interrupted_rebuild(&hosts, state)? else {
+    // A report has no marks.
+    if state.is_for_report() {
+        return Ok(None);
+    }
+
+    // A machine that can't be read must not stop the recovery of the others.
+    let hosts = separate_control_planes::list(site);
+    let machines = hosts.iter().chain(members);
+    let machines = collect_all(machines.map(|host| state.host(host).creation_state().attempt()))?;
+    let mut servers: Vec<CreationState> = machines.into_iter().flatten().cloned().collect();
+    let Some(set) = find_interrupted_rebuild(&servers, state)? else {
         return Ok(None);
     };
 
-    let machines = hosts.iter();
-    let machines = collect_all(machines.map(|host| state.host(host).creation_state().attempt()))?;
-    let mut servers: Vec<CreationState> = machines.into_iter().flatten().cloned().collect();
     let keeps_etcd = servers
         .iter()
         .filter_map(CreationState::mark)
@@ -114,11 +114,37 @@ pub(crate) async fn takes_over(
     let is_empty = is_empty.await?;
     if is_empty {
         let text = format!(
-            "{new} is the only control-plane node, and its machine is empty: `recover` takes over, and runs no hooks"
+            "{new} is the only control-plane node, and its machine is empty: `recover` takes over, runs no hooks, and accepts a backup of any age"
         );
         cx.inform(None, text);
+        if let Some(text) = describe_unused_options(replacement) {
+            cx.warn(None, text);
+        }
     }
     Ok(is_empty)
+}
+
+/// Names the given options that mean nothing to `recover`. Returns `None` if there are none.
+pub(super) fn describe_unused_options(options: &ReplaceOptions) -> Option<String> {
+    let drain = &options.drain;
+    let usual = DrainSettings::default();
+    let given = [
+        options.in_place.then_some("--in-place"),
+        options.discard_data.then_some("--discard-data"),
+        options.fenced.then_some("--fenced"),
+        options.abandon_volumes.then_some("--abandon-volumes"),
+        options.despite_others.then_some("--despite-others"),
+        drain.emptydir.then_some("--delete-emptydir-data"),
+        drain.unmanaged.then_some("--force"),
+        drain.allow_downtime.then_some("--allow-downtime"),
+        drain.grace.and(Some("--grace-period")),
+        (drain.timeout != usual.timeout).then_some("--drain-timeout"),
+        (drain.selector != usual.selector).then_some("--pod-selector"),
+    ];
+    let names: Vec<_> = given.into_iter().flatten().collect();
+    let names = names.join(", ");
+    (!names.is_empty())
+        .then(|| format!("`recover` drains no node, and these options have no effect: {names}"))
 }
 
 /// Returns true if the machine is empty, or has an unfinished rebuild. Returns false if it can't be
@@ -233,6 +259,18 @@ impl DisasterFacts<'_> {
         Ok(Some(set.name.clone()))
     }
 
+    /// Returns true if the restore of the backup set `name` brings the control plane back too, as
+    /// it does in kubespray's layout. A report doesn't have the files of a set.
+    pub(super) fn restores_control_plane(&self, name: &str) -> PlanResult<bool> {
+        if self.state.is_for_report() {
+            return Ok(false);
+        }
+        let Some(set) = self.state.controller_set(name)? else {
+            return Ok(false);
+        };
+        Ok(!list_lost_hosts(self.site, set, self.hosts, self.state)?.is_empty())
+    }
+
     /// Returns true if none of the `hosts` has an API server, or another trace of a node.
     fn have_only_etcd(&self, hosts: &[String]) -> PlanResult<bool> {
         let models = hosts.iter();
@@ -298,11 +336,7 @@ fn choose_set<'a>(sets: &[&'a ListedSet]) -> Option<&'a ListedSet> {
 
 /// Returns notes on the `chosen` set, and on the newest of `sets` if that is another one.
 fn describe_choice(chosen: &ListedSet, sets: &[&ListedSet]) -> Vec<String> {
-    let mut notes = vec![format!(
-        "best recovery source: the backup taken {}, at revision {}",
-        chosen.taken.strftime("%F %T UTC"),
-        chosen.revision
-    )];
+    let mut notes = vec![describe_source(chosen)];
     if chosen.verification.is_none() {
         notes.push(format!(
             "backup set {} is not verified, but no verified set has the control plane",

@@ -26,6 +26,7 @@ use crate::restore_etcd::{self, facts::RestoreIntent};
 use jiff::SignedDuration;
 use kopsrun_backup::KnownCluster;
 use kopsrun_cluster::etcd::wal::WalIdentity;
+use kopsrun_facts::backup_catalog::ListedSet;
 use kopsrun_facts::etcd::member_host::RestoreHost;
 use kopsrun_facts::fence;
 use kopsrun_journal::{RunEnd, RunState, RunSummary};
@@ -33,6 +34,7 @@ use kopsrun_state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_a
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
 use kopsrun_step_engine::{OperationError, RunContext, groups};
+use kopsrun_steps::readiness::ReadyTimeout;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::path::PathBuf;
@@ -52,6 +54,9 @@ pub struct RecoverOptions {
     pub programs: Option<PathBuf>,
     /// Further directories in which to search for etcd.
     pub path: Vec<PathBuf>,
+    /// The time limit for each node that is made anew. Only `replace-node` sets and records it.
+    #[serde(skip)]
+    pub ready_timeout: ReadyTimeout,
 }
 
 /// One operation of a recovery. It is displayed as the equivalent command, if there is one.
@@ -232,6 +237,13 @@ fn assess(
             return Err(why.into());
         }
 
+        if let Ok(RecoveryAction::Restore(set)) = &action
+            && facts.restores_control_plane(set)?
+        {
+            plan.actions.push(action?);
+            return Ok(plan);
+        }
+
         // A rebuild joins all empty machines itself.
         let is_rebuild = matches!(action, Ok(RecoveryAction::Rebuild(_)));
         let is_restore = matches!(action, Ok(RecoveryAction::Restore(_)));
@@ -263,6 +275,14 @@ fn refuse_unreachable(mut hosts: Vec<(String, OperationError)>) -> Option<Operat
                 "they may have the newest data; to confirm that they are lost or powered off: {options}"
             )),
     })
+}
+
+fn describe_source(set: &ListedSet) -> String {
+    format!(
+        "best recovery source: the backup taken {}, at revision {}",
+        set.taken.strftime("%F %T UTC"),
+        set.revision
+    )
 }
 
 /// Describes an unreachable host. The text is the same for etcd members and nodes, so that a host

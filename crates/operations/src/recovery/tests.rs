@@ -1,7 +1,10 @@
 //! Tests of the refusals that keep a recovery from discarding or starting the wrong data.
 
-use super::lost_control_plane::{find_interrupted_rebuild, is_old_server_back};
+use super::lost_control_plane::{
+    describe_unused_options, find_interrupted_rebuild, is_old_server_back,
+};
 use super::{DisasterFacts, RecoveryAction};
+use crate::replace_node::ReplaceOptions;
 use kopsrun_backup::KnownCluster;
 use kopsrun_backup::snapshot::StoredDatabase;
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
@@ -231,17 +234,30 @@ fn a_rebuild_needs_all_control_plane_machines_reachable_and_empty() {
 #[test]
 fn only_the_mark_of_its_first_machine_shows_an_unfinished_rebuild() {
     let cluster = TestCluster::new();
-    let hosts = ["node1".to_owned()];
     let find = |id: &str, origin: Option<&str>| {
         let mark = json!({ "init_host": "node1", "init_machine": "a", "origin": origin });
         let mut state = PlantedState::new(&cluster.cx);
         plant_machine(&mut state, "node1", &format!("id {id}\nmark {mark}"));
-        state.result(|state| find_interrupted_rebuild(&hosts, state))
+        state.result(|state| {
+            let machine = state.host("node1").creation_state()?;
+            find_interrupted_rebuild(std::slice::from_ref(machine), state)
+        })
     };
 
     assert_eq!(find("a", Some("cluster-1")).as_deref(), Some("cluster-1"));
     assert_eq!(find("b", Some("cluster-1")), None, "another machine");
     assert_eq!(find("a", None), None, "a new cluster");
+}
+
+#[test]
+fn options_of_a_replacement_that_a_recovery_cannot_use_are_named() {
+    let mut options = ReplaceOptions::default();
+    assert_eq!(describe_unused_options(&options), None);
+
+    options.fenced = true;
+    options.drain.timeout = 5;
+    let text = describe_unused_options(&options).expect("a warning");
+    assert!(text.ends_with(": --fenced, --drain-timeout"), "{text}");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Plans a recovery while etcd has no quorum: decides if the members together, one survivor, or a
 //! backup set has the best data.
 
-use super::{DisasterFacts, RecoveryAction};
+use super::{DisasterFacts, RecoveryAction, describe_source};
 use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::etcd::quorum::quorum;
 use kopsrun_facts::etcd::inspect_member_machine::DataDirState;
@@ -167,11 +167,7 @@ impl DisasterFacts<'_> {
             return Err(offer_disks(why).into());
         }
 
-        notes.push(format!(
-            "best recovery source: the backup taken {}, at revision {}",
-            set.taken.strftime("%F %T UTC"),
-            set.revision
-        ));
+        notes.push(describe_source(set));
         Ok(Some(name.clone()))
     }
 }
