@@ -326,6 +326,7 @@ fn protect_from_overrides(overrides: &mut Json, cluster: &Json) {
     }
     if let Some(etcd) = overrides.pointer_mut("/etcd/local") {
         remove_key(etcd, "dataDir");
+        remove_directory_flags(etcd);
     }
     for key in ["extraArgs", "extraVolumes"] {
         if let Some(Json::Array(list)) = overrides.pointer_mut(&format!("/apiServer/{key}")) {
@@ -362,6 +363,16 @@ fn forget_machines(cluster: &mut Json, addresses: &BTreeSet<String>) {
     }
     if let Some(dir) = cluster.pointer_mut("/etcd/local/dataDir") {
         *dir = json!(super::steps::ETCD_DATA);
+    }
+    if let Some(etcd) = cluster.pointer_mut("/etcd/local") {
+        remove_directory_flags(etcd);
+    }
+}
+
+/// Removes the flags with which etcd would start empty, beside the restored data.
+fn remove_directory_flags(etcd: &mut Json) {
+    if let Some(Json::Array(flags)) = etcd.get_mut("extraArgs") {
+        flags.retain(|flag| flag["name"] != "data-dir" && flag["name"] != "wal-dir");
     }
 }
 

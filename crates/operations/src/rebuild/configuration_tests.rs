@@ -45,7 +45,7 @@ pub(crate) fn recorded_cluster() -> RecordedCluster {
             "controlPlaneEndpoint": "10.0.0.1:6443",
             "networking": { "dnsDomain": "k8s.local", "podSubnet": "10.5.0.0/16", "serviceSubnet": "10.6.0.0/16" },
             "apiServer": { "certSANs": ["10.0.0.1", "10.0.0.10", "api.example.org"] },
-            "etcd": { "local": { "dataDir": "/data/etcd", "extraArgs": [{ "name": "listen-metrics-urls", "value": "http://[fd00::1]:2381" }] } },
+            "etcd": { "local": { "dataDir": "/data/etcd", "extraArgs": [{ "name": "listen-metrics-urls", "value": "http://[fd00::1]:2381" }, { "name": "data-dir", "value": "/data/etcd/own" }] } },
         }),
         kubelet: Some(json!({ "resolvConf": "/run/systemd/resolve/resolv.conf", "maxPods": 200 })),
         proxy: None,

@@ -3,23 +3,49 @@
 
 use super::configuration::RecordedCluster;
 use super::set_contents::SetContents;
+use crate::renew_certs::lock_if_serving;
 use kopsrun_backup::BackupSet;
 use kopsrun_backup::manifest::SetManifest;
-use kopsrun_cluster::machine::layout::KUBEADM_PKI;
 use kopsrun_cluster::{ClusterView, ReleaseVersion};
-use kopsrun_facts::certs::credential_file::PemBlock;
+use kopsrun_facts::backup_catalog::uses_external_etcd;
 use kopsrun_facts::cluster_identity::check_same_cluster;
 use kopsrun_facts::encryption::{EncryptionFile, EncryptionKey, REGISTRY, SECRETS, describe_key};
 use kopsrun_facts::settings::{items, list_extra_flags};
 use kopsrun_facts::stored_control_plane::StoredControlPlane;
-use kopsrun_state::{ClusterState, PlanChecks, PlanOutcome, PlanResult};
+use kopsrun_state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, StateReader};
 use kopsrun_step_engine::cluster_site::ClusterSite;
-use kopsrun_step_engine::hint::suggest_command;
-use kopsrun_step_engine::{OperationError, groups};
+use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
+use kopsrun_step_engine::report::OperationStop;
+use kopsrun_step_engine::{OperationError, RunContext, groups};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 
 const SERVERS_FLAG: &str = "etcd-servers";
+
+/// Takes the cluster lock if the backup set `name` has an external etcd. A stacked one doesn't run
+/// yet, or may still have the lock and the alarms of the snapshot.
+pub(super) async fn lock_cluster(cx: &RunContext, name: &str) -> Result<(), OperationStop> {
+    if cx.mode.plan_only {
+        return Ok(());
+    }
+
+    let is_external = |state: &ClusterState| -> PlanResult<bool> {
+        let manifest = &state.backup_set(name)?.manifest;
+        let hosts = groups::control_plane_hosts(&cx.site);
+        let archives = manifest.control_planes(&hosts);
+        let lacks_member = archives.iter().any(|node| uses_external_etcd(node));
+        Ok(lacks_member && !manifest.has_stacked_control_plane())
+    };
+    if !StateReader::new(cx).decide(is_external).await? {
+        return Ok(());
+    }
+    let locked = lock_if_serving(cx).await;
+    locked.map_err(|stop| stop.hint_refusal(|| Some(advise_recovery())))
+}
+
+fn advise_recovery() -> OperatorHint {
+    suggest_command("bring etcd back first", "kopsrun recover")
+}
 
 /// Changes `contents` to the cluster that the running etcd describes. Refuses if the files of the set
 /// can't serve that data.
@@ -81,7 +107,7 @@ fn require_own_etcd<'a>(set: &BackupSet, state: &'a ClusterState) -> PlanResult<
         OperationError::new(format!(
             "the cluster of {name} has an external etcd, which must work before a rebuild: {why}"
         ))
-        .hint(suggest_command("bring etcd back first", "kopsrun recover"))
+        .hint(advise_recovery())
     };
 
     let cluster = state.expected_cluster();
@@ -144,10 +170,7 @@ fn require_same_authority(
     contents: &SetContents,
     stored: &StoredControlPlane,
 ) -> Result<(), OperationError> {
-    let files = &contents.unpacked.files;
-    let file = files.get(&format!("{KUBEADM_PKI}/ca.crt"));
-    let blocks = file.map(|file| PemBlock::parse_all(file.content.expose()));
-    let mut keys = blocks.iter().flatten().map(PemBlock::key_hash);
+    let mut keys = contents.list_authorities().into_iter();
     if stored.authorities.is_empty() || keys.any(|key| stored.authorities.contains(&key)) {
         return Ok(());
     }

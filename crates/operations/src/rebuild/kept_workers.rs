@@ -5,10 +5,8 @@ use super::configuration::RecordedCluster;
 use super::set_contents::SetContents;
 use kopsrun_backup::manifest::SetManifest;
 use kopsrun_cluster::kube::{Node, PORT};
-use kopsrun_cluster::machine::layout::KUBEADM_PKI;
 use kopsrun_facts::api_route::NodeRoute;
 use kopsrun_facts::api_route::declared_endpoint::{ServerAddress, parse_endpoint};
-use kopsrun_facts::certs::credential_file::PemBlock;
 use kopsrun_facts::creation::{CreationMark, CreationState};
 use kopsrun_facts::node;
 use kopsrun_facts::spec::{ApiEndpoint, ClusterSpec};
@@ -36,12 +34,7 @@ impl KeptWorkers {
         contents: &SetContents,
         state: &ClusterState,
     ) -> PlanResult<Self> {
-        let file = contents
-            .unpacked
-            .files
-            .get(&format!("{KUBEADM_PKI}/ca.crt"));
-        let blocks = file.map(|file| PemBlock::parse_all(file.content.expose()));
-        let authorities: Vec<_> = blocks.iter().flatten().map(PemBlock::key_hash).collect();
+        let authorities = contents.list_authorities();
         Self::ask_workers(site, &contents.set.manifest.set, &authorities, state)
     }
 

@@ -1,6 +1,5 @@
 //! Finds what the marks and traces of the new machines don't show by themselves.
 
-use super::configuration::RecordedCluster;
 use super::steps::ETCD_DATA;
 use kopsrun_facts::creation::DIR;
 use kopsrun_state::{ClusterHost, ClusterState, PlanResult, collect_all};
@@ -17,14 +16,13 @@ pub(crate) fn is_installed_otherwise(init_host: ClusterHost<'_>) -> PlanResult<b
     Ok(!init_host.has_path(&format!("{DIR}/init.tried"))?)
 }
 
-/// Refuses if one of the `hosts` still has data in the old cluster's own directory for etcd, as on a
-/// second disk. A rebuild writes only to the usual directory.
+/// Refuses if one of the `hosts` still has data in `dir`, the old cluster's directory for etcd, as
+/// on a second disk. A rebuild writes only to the usual directory.
 pub(super) fn require_no_old_data(
-    old: &RecordedCluster,
+    dir: Option<&str>,
     hosts: &[String],
     state: &ClusterState,
 ) -> PlanResult<()> {
-    let dir = old.configuration["etcd"]["local"]["dataDir"].as_str();
     let dir = dir.unwrap_or_default().trim_end_matches('/');
     if dir.is_empty() || dir == ETCD_DATA {
         return Ok(());
@@ -78,7 +76,6 @@ pub(super) fn list_left_out(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rebuild::configuration::tests::recorded_cluster;
     use kopsrun_facts::creation::CreationState;
     use kopsrun_state::PlantedState;
     use kopsrun_step_engine::test_cluster::TestCluster;
@@ -114,9 +111,8 @@ mod tests {
     #[test]
     fn data_in_the_old_directory_is_refused_unless_the_rebuild_wrote_it() {
         let cluster = TestCluster::new();
-        let old = recorded_cluster();
         let hosts = ["node1".to_owned()];
-        let check = |state: &ClusterState| require_no_old_data(&old, &hosts, state);
+        let check = |state: &ClusterState| require_no_old_data(Some("/data/etcd"), &hosts, state);
         let path = "/data/etcd/member";
 
         let text = plant_host(&cluster, "", path, true).refusal(check);

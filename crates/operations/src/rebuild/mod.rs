@@ -53,6 +53,9 @@ pub struct RebuildOptions {
     pub isolated: bool,
     /// The time limit for pods to become ready.
     pub workload_timeout: ReadyTimeout,
+    /// The time limit for each new node. Only a parent run sets and records it.
+    #[serde(skip)]
+    pub ready_timeout: ReadyTimeout,
 }
 
 pub(crate) struct RebuildFindings {
@@ -72,9 +75,8 @@ impl Operation for RebuildOptions {
         COMMAND
     }
 
-    /// Takes no cluster lock, because there may be no etcd yet.
-    async fn prepare(&self, _: &RunContext) -> Result<(), OperationStop> {
-        Ok(())
+    async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        external_etcd::lock_cluster(cx, &self.set).await
     }
 
     fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
@@ -106,8 +108,9 @@ impl Operation for RebuildOptions {
         let repository = kept.suggest_repository(&cx.site, state);
         let version = contents.cluster.version;
         let versions = compare_versions(&contents.set.manifest, version, &kept, state);
+        let data_dir = set_contents::find_data_dir(&contents.unpacked.files, &contents.cluster);
         let old_data =
-            leftovers::require_no_old_data(&contents.cluster, &spec.control_plane_hosts, state);
+            leftovers::require_no_old_data(data_dir.as_deref(), &spec.control_plane_hosts, state);
         PlanChecks::default()
             .and(&silence)
             .and(&old_data)
@@ -148,7 +151,7 @@ impl Operation for RebuildOptions {
             keeps_etcd,
         };
 
-        let timeout = ReadyTimeout::default();
+        let timeout = self.ready_timeout;
         let repository = repository?;
         let machines = create::decide(cx, &rebuild_context.spec, Some(seed), timeout, state)
             .map_refusals(|why| {

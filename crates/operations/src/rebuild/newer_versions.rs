@@ -5,11 +5,11 @@ use super::kept_workers::KeptWorkers;
 use crate::upgrade;
 use kopsrun_backup::manifest::SetManifest;
 use kopsrun_cluster::ReleaseVersion;
-use kopsrun_journal::{RunEnd, RunState};
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::wording::list_some;
+use kopsrun_steps::set_changes::has_run_since;
 
 /// Returns the notes of the plan. Refuses if a kept worker's kubelet has a newer minor version than
 /// `version`, that of the `set`.
@@ -81,7 +81,7 @@ fn describe_upgrade(
     version: ReleaseVersion,
     state: &ClusterState,
 ) -> PlanResult<Option<String>> {
-    let runs = state.cluster_runs().attempt();
+    let has_run = has_run_since(set, upgrade::COMMAND, state);
     let print = set.cluster.as_ref();
     let uid = print.and_then(|print| print.kube_system_uid.as_ref());
     let mut later = state.controller_sets()?.list_later_sets(set.taken);
@@ -91,12 +91,7 @@ fn describe_upgrade(
         let own = ReleaseVersion::parse(other.kubernetes_version.as_deref()?)?;
         (own > version).then(|| format!("the later backup set {} has v{own}", other.name))
     });
-    let has_run = runs?.unwrap_or_default().iter().any(|run| {
-        run.meta.command == upgrade::COMMAND
-            && run.last > set.taken
-            && run.state == RunState::Ended(RunEnd::Done)
-            && !run.meta.only_plans()
-    });
+    let has_run = has_run?;
 
     // An external etcd may have shown the version of that upgrade.
     let recorded = set.kubernetes_version.as_deref();

@@ -3,10 +3,11 @@
 use super::configuration::{RecordedCluster, StaticPod};
 use super::seed_files;
 use kopsrun_backup::manifest::SnapshotManifest;
-use kopsrun_backup::{BackupSet, ControlPlaneArchive};
+use kopsrun_backup::{BackupSet, ComponentConfig, ControlPlaneArchive};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::etcd_settings::{MANIFESTS_ASIDE, host_of};
-use kopsrun_cluster::machine::layout::MANIFESTS;
+use kopsrun_cluster::machine::layout::{KUBEADM_PKI, MANIFESTS};
+use kopsrun_facts::certs::credential_file::PemBlock;
 use kopsrun_state::{ClusterState, PlanChecks, PlanResult};
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::hint::suggest_command;
@@ -62,6 +63,25 @@ impl SetContents {
             notes,
         })
     }
+
+    /// Returns the key hashes of the Kubernetes CAs in the set. The first is that of the signing CA.
+    pub(super) fn list_authorities(&self) -> Vec<String> {
+        let file = self.unpacked.files.get(&format!("{KUBEADM_PKI}/ca.crt"));
+        let blocks = file.map(|file| PemBlock::parse_all(file.content.expose()));
+        blocks.iter().flatten().map(PemBlock::key_hash).collect()
+    }
+}
+
+/// Returns the directory on the host in which the old stacked etcd had its data. The manifest
+/// comes first, because kubeadm's configuration doesn't show edits of it.
+pub(super) fn find_data_dir(files: &ArchivedFiles, cluster: &RecordedCluster) -> Option<String> {
+    let in_manifest = find_manifest(files, "etcd").and_then(|text| {
+        let pod = ComponentConfig::from_pod(str::from_utf8(text).ok()?, "etcd")?;
+        let variable = pod.environment.get("ETCD_DATA_DIR").map(String::as_str);
+        pod.host_path(pod.flag("data-dir").or(variable)?)
+    });
+    let declared = cluster.configuration["etcd"]["local"]["dataDir"].as_str();
+    in_manifest.or(declared.map(str::to_owned))
 }
 
 /// Refuses a set that lacks the snapshot or the archives of the nodes.
@@ -96,11 +116,8 @@ fn describe_cluster(
     .map(|name| read_static_pod(&unpacked.files, name));
 
     let command = &unpacked.command;
-    let image = command
-        .image
-        .as_deref()
-        .and_then(|image| image.split('@').next());
-    let version = image.and_then(|image| ReleaseVersion::parse(image.rsplit_once(':')?.1));
+    let image = command.image.as_deref();
+    let version = image.and_then(ReleaseVersion::parse_image);
     let version = version.or(configuration["kubernetesVersion"]
         .as_str()
         .and_then(ReleaseVersion::parse));
@@ -142,13 +159,9 @@ fn choose_source<'a>(
     set: &'a BackupSet,
     control_plane_hosts: &[String],
 ) -> Result<ControlPlaneArchive<'a>, OperationError> {
-    let runs_static_pod = |node: &ControlPlaneArchive<'_>| {
-        let has_pod = |dir| node.file(&format!("{dir}/kube-apiserver.yaml")).is_some();
-        has_pod(MANIFESTS) || has_pod(MANIFESTS_ASIDE)
-    };
     let control_plane_hosts = set.manifest.control_planes(control_plane_hosts).into_iter();
     control_plane_hosts
-        .filter(runs_static_pod)
+        .filter(|node| node.has_static_pod("kube-apiserver"))
         .min_by_key(|node| seed_files::missing_key(node).is_some())
         .ok_or_else(|| {
             refuse_layout(
@@ -158,18 +171,24 @@ fn choose_source<'a>(
         })
 }
 
+fn find_manifest<'a>(files: &'a ArchivedFiles, name: &str) -> Option<&'a [u8]> {
+    let file = [MANIFESTS, MANIFESTS_ASIDE].map(|dir| files.get(&format!("{dir}/{name}.yaml")));
+    let file = file.into_iter().flatten().next()?;
+    Some(file.content.expose().as_slice())
+}
+
 /// Reads the manifest of a static pod. The result holds `null` if the archive has no such manifest.
 fn read_static_pod(files: &ArchivedFiles, name: &str) -> Result<StaticPod, OperationError> {
-    let file = [MANIFESTS, MANIFESTS_ASIDE].map(|dir| files.get(&format!("{dir}/{name}.yaml")));
-    let Some(file) = file.into_iter().flatten().next() else {
+    let Some(text) = find_manifest(files, name) else {
         return Ok(StaticPod(Json::Null));
     };
-    parse_mapping(file.content.expose(), &format!("the manifest of {name}")).map(StaticPod)
+    parse_mapping(text, &format!("the manifest of {name}")).map(StaticPod)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::rebuild::configuration::tests::recorded_cluster;
     use kopsrun_facts::test_objects::make_backup_set;
     use kopsrun_safe_types::secret::Secret;
     use kopsrun_tools::backup::unpacked_set::ArchivedFile;
@@ -198,6 +217,26 @@ mod tests {
         let why = choose_source(&unit, &[]).expect_err("a unit");
         let expected = "needs a cluster in kubeadm's layout, and cluster-1 is not from one: no control-plane node";
         assert!(why.message.contains(expected), "{why}");
+    }
+
+    #[test]
+    fn the_data_directory_is_the_hosts_path_of_the_flag() {
+        let manifest = "spec:
+  containers:
+  - name: etcd
+    command: [etcd, --data-dir=/inside/own]
+    volumeMounts: [{name: data, mountPath: /inside}]
+  volumes: [{name: data, hostPath: {path: /mnt/disk}}]
+";
+        let file = ArchivedFile {
+            content: Secret::new(manifest.as_bytes().to_vec()),
+            mode: 0o600,
+        };
+        let files = ArchivedFiles::from([(format!("{MANIFESTS}/etcd.yaml"), file)]);
+        let find = |files: &ArchivedFiles| find_data_dir(files, &recorded_cluster());
+
+        assert_eq!(find(&files).as_deref(), Some("/mnt/disk/own"));
+        assert_eq!(find(&ArchivedFiles::new()).as_deref(), Some("/data/etcd"));
     }
 
     #[test]

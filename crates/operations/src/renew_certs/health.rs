@@ -153,7 +153,7 @@ impl HealthBefore {
 
 /// Takes the cluster lock if etcd has a quorum. Otherwise the plan refuses, or it renews the expired
 /// certificates that keep etcd down.
-pub(super) async fn lock_if_serving(cx: &RunContext) -> Result<(), OperationStop> {
+pub(crate) async fn lock_if_serving(cx: &RunContext) -> Result<(), OperationStop> {
     if let Ok(etcd) = cx.etcd().await
         && let Ok(view) = status::after_election(etcd).await
         && !view.stale

@@ -19,6 +19,7 @@ pub(crate) mod subjects;
 
 pub(crate) use decide::find_due_certificates;
 pub use facts::{CertificateUse, RenewOptions};
+pub(crate) use health::lock_if_serving;
 
 use crate::Operation;
 use kopsrun_state::{ClusterState, PlanResult, StateReader};
@@ -61,7 +62,7 @@ impl Operation for RenewOptions {
         if cx.mode.plan_only || !members.iter().any(|host| self.hosts.contains(host)) {
             return Ok(());
         }
-        let Err(stop) = health::lock_if_serving(cx).await else {
+        let Err(stop) = lock_if_serving(cx).await else {
             return Ok(());
         };
 

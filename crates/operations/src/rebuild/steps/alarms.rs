@@ -27,6 +27,12 @@ async fn check_external(rebuild_context: &RebuildContext) -> Result<String, Oper
 
     let (etcd, _) = status::open(&cx.site).await?;
     etcd.check_writes().await?;
+    if cx.has_cluster_lock().await {
+        cx.verify_cluster_lock().await?;
+    } else {
+        // etcd had no quorum yet when the run began.
+        cx.lock_etcd_in_step(etcd).await?;
+    }
     Ok("a write has succeeded".to_owned())
 }
 

@@ -6,6 +6,7 @@
 
 use super::{RebuildContext, text};
 use kopsrun_cluster::kube::{KubeClient, Pod, controller};
+use kopsrun_facts::api_extensions::{WEBHOOK_API, WEBHOOK_RESOURCES};
 use kopsrun_facts::settings::items;
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::wording::count_of;
@@ -30,8 +31,8 @@ pub(super) fn enforce_step() -> StepDefinition<RebuildContext> {
 /// Lists all mutating and validating webhook configurations, each with its API path.
 async fn list_configurations(kube: &KubeClient) -> Result<Vec<(String, Json)>, OperationError> {
     let mut all = Vec::new();
-    for kind in ["mutating", "validating"] {
-        let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
+    for resource in WEBHOOK_RESOURCES {
+        let path = format!("{WEBHOOK_API}/{resource}");
         for object in kube
             .objects(&path)
             .await?
