@@ -9,6 +9,9 @@ use std::collections::BTreeMap;
 pub const DIR: &str = "/var/lib/kopsrun/create";
 const FUNCTIONS: &str = include_str!("../../../roles/kubeadm_cluster/files/functions.sh");
 
+/// The ends of the traces that an etcd service has, or that its restore leaves.
+pub const ETCD_TRACES: [&str; 4] = ["/member", "/ca.crt", "/etcd.env", "/etcd/ssl"];
+
 const READ: &str = r#"echo "id $(cat /etc/machine-id)"
 list_traces | sed 's/^/trace /'
 for f in mark checked joined uploaded network addons pending verified; do [ ! -e $dir/$f ] || echo "$f $(head -n 1 $dir/$f)"; done
@@ -74,13 +77,11 @@ impl CreationState {
         self.traces.iter().any(|path| path.ends_with("/member"))
     }
 
-    /// Returns the state without the traces that an etcd service has, or that its restore leaves.
-    /// `list_node_traces` in `functions.sh` leaves out the same.
+    /// Returns the state without the [`ETCD_TRACES`].
     #[must_use]
     pub fn hide_etcd_traces(mut self) -> Self {
-        let ends = ["/member", "/ca.crt", "/etcd.env", "/etcd/ssl"];
         self.traces
-            .retain(|path| !ends.iter().any(|end| path.ends_with(end)));
+            .retain(|path| !ETCD_TRACES.iter().any(|end| path.ends_with(end)));
         self
     }
 

@@ -11,6 +11,8 @@ cluster_is_control_plane: false
 cluster_is_restored: false
 # etcd runs already, as a service or on other hosts.
 cluster_keeps_etcd: false
+# The ends of the paths that such an etcd has. A machine with only these is empty.
+cluster_etcd_traces: []
 # A stage that is done, and what is noted with it.
 cluster_stage: ""
 cluster_stage_note: ""

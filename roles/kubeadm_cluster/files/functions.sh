@@ -13,9 +13,6 @@ list_traces() {
   done
 }
 
-# The same without those of an etcd service, and without the CA that a restore of etcd brings.
-list_node_traces() { list_traces | grep -vE '/(member|ca\.crt|etcd\.env|etcd/ssl)$'; }
-
 has_kubelet_certificate() { [ -s $kube/kubelet.conf ] && [ -s /var/lib/kubelet/pki/kubelet-client-current.pem ]; }
 
 take_lock() {

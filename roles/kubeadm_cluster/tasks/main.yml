@@ -8,13 +8,14 @@
       take_lock
       ! has_mark || exit 0
       trace=$(list_traces | head -n 1)
-      [ -z "$keeps_etcd" ] || trace=$(list_node_traces | head -n 1)
+      [ -z "$keeps_etcd" ] || trace=$(list_traces | grep -vE "($etcd_traces)\$" | head -n 1)
       [ -z "$trace" ] || { echo "the machine is no longer empty: it has $trace" >&2; exit 1; }
       find $dir -type f ! -name lock -delete
       record_stage mark "$mark"
   environment:
     mark: "{{ cluster_mark | string }}"
     keeps_etcd: "{{ 'yes' if cluster_keeps_etcd else '' }}"
+    etcd_traces: "{{ cluster_etcd_traces | join('|') }}"
   tags: mark
 
 # Only once: the checks fail on a machine where kubeadm has begun.

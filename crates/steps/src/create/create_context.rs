@@ -9,7 +9,7 @@ use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{KubeClient, NodeTaint, PORT};
 use kopsrun_facts::configuration::declared::DeclaredNodeFiles;
-use kopsrun_facts::creation::{CreationMark, CreationState, DIR};
+use kopsrun_facts::creation::{CreationMark, CreationState, DIR, ETCD_TRACES};
 use kopsrun_facts::node::{self, api};
 use kopsrun_facts::spec::{ApiEndpoint, ClusterSpec};
 use kopsrun_facts::urls::url_host;
@@ -280,6 +280,7 @@ impl CreateContext {
             ),
             ("cluster_is_restored", json!(self.has_seed())),
             ("cluster_keeps_etcd", json!(self.mark.keeps_etcd)),
+            ("cluster_etcd_traces", json!(ETCD_TRACES)),
             ("cluster_stage", json!(stage)),
             ("cluster_stage_note", json!(note)),
         ]);
