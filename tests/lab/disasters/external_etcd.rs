@@ -6,11 +6,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// Tells kubeadm that etcd is external at `$at`, and gives etcd a certificate for that address.
+/// Tells kubeadm that etcd is external at `$servers`, and gives etcd a certificate for the address `$at`.
 const DECLARE_EXTERNAL: &str = r#"set -e; pki=/etc/kubernetes/pki; export KUBECONFIG=/etc/kubernetes/admin.conf
 kubectl -n kube-system get configmap kubeadm-config -o 'jsonpath={.data.ClusterConfiguration}' | awk '/^[a-z]/ {skip = ($1 == "etcd:")} !skip' >cluster.yaml
 client=$pki/apiserver-etcd-client
-echo "etcd: {external: {endpoints: ['https://$at:2379'], caFile: $pki/etcd/ca.crt, certFile: $client.crt, keyFile: $client.key}}" >>cluster.yaml
+echo "etcd: {external: {endpoints: ['$(echo $servers | sed "s/,/', '/g")'], caFile: $pki/etcd/ca.crt, certFile: $client.crt, keyFile: $client.key}}" >>cluster.yaml
 kubectl -n kube-system create configmap kubeadm-config --from-file=ClusterConfiguration=cluster.yaml --dry-run=client -o yaml |
   kubectl replace --validate=false -f -
 cd $pki/etcd
@@ -18,7 +18,7 @@ openssl req -new -key server.key -subj /CN=etcd -addext "subjectAltName=IP:$at,I
   openssl x509 -req -copy_extensions copy -CA ca.crt -CAkey ca.key -days 365 -out server.crt"#;
 
 const STOP_POD: &str = r#"set -e; cd /etc/kubernetes/manifests; rm etcd.yaml
-sed "s|--etcd-servers=.*|--etcd-servers=https://$at:2379|" kube-apiserver.yaml >../new.yaml; mv ../new.yaml kube-apiserver.yaml
+sed "s|--etcd-servers=.*|--etcd-servers=$servers|" kube-apiserver.yaml >../new.yaml; mv ../new.yaml kube-apiserver.yaml
 while pgrep -x etcd >/dev/null; do sleep 0.2; done"#;
 
 const START_SERVICE: &str = r#"set -e; pki=/etc/kubernetes/pki/etcd
@@ -35,13 +35,41 @@ systemctl daemon-reload; systemctl enable -q --now etcd"#;
 const WAIT_FOR_API_SERVER: &str =
     r#"until pgrep -a kube-apiserver | grep -qF "$at:2379"; do sleep 0.2; done"#;
 
-fn find_programs(lab: &TestLab) -> String {
+pub(super) fn find_programs(lab: &TestLab) -> String {
     lab.run(&["fetch-etcd"]).trim_end().to_owned()
 }
 
+fn copy_programs(lab: &TestLab, host: &str) {
+    let programs = find_programs(lab);
+    for name in ["etcd", "etcdctl", "etcdutl"] {
+        let target = lab.disk(host).join("usr/local/bin").join(name);
+        fs::copy(Path::new(&programs).join(name), target).expect("copied");
+    }
+}
+
+/// Replaces the static pods of etcd on the `hosts` by services there, one after the other.
+pub(super) fn make_etcd_services(lab: &TestLab, hosts: &[&str]) {
+    let find_address = |host: &str| lab.run(&["ip", host]).trim_end().to_owned();
+    let urls = hosts.iter();
+    let urls = urls.map(|host| format!("https://{}:2379", find_address(host)));
+    let servers = urls.collect::<Vec<_>>().join(",");
+
+    for host in hosts {
+        let at = find_address(host);
+        copy_programs(lab, host);
+        for script in [DECLARE_EXTERNAL, STOP_POD, START_SERVICE] {
+            lab.sh(host, &format!("at={at}; servers={servers}; {script}"));
+        }
+        lab.sh(host, &format!("at={at}; {WAIT_FOR_API_SERVER}"));
+        let ready = "https://127.0.0.1:6443/readyz";
+        lab.patiently(&["sh", host, "curl", "-skf", "-m", "3", ready]);
+    }
+}
+
 /// Replaces the static pod of etcd on node1 by a service on `host`, which has the `address`.
-fn make_etcd_external(lab: &TestLab, host: &str, address: &str) {
-    let run = |on: &str, script: &str| lab.sh(on, &format!("at={address}; {script}"));
+pub(super) fn make_etcd_external(lab: &TestLab, host: &str, address: &str) {
+    let variables = format!("at={address}; servers=https://{address}:2379");
+    let run = |on: &str, script: &str| lab.sh(on, &format!("{variables}; {script}"));
     run("node1", DECLARE_EXTERNAL);
     let members = lab.etcdctl("node1", &["member", "list"]);
     let id = members.split(',').next().expect("a member");
@@ -61,23 +89,20 @@ fn make_etcd_external(lab: &TestLab, host: &str, address: &str) {
         );
     }
 
-    let programs = find_programs(lab);
-    for name in ["etcd", "etcdctl", "etcdutl"] {
-        let target = lab.disk(host).join("usr/local/bin").join(name);
-        fs::copy(Path::new(&programs).join(name), target).expect("copied");
-    }
+    copy_programs(lab, host);
     run(host, START_SERVICE);
     run("node1", WAIT_FOR_API_SERVER);
     lab.patiently(&["kubectl", "get", "--raw", "/readyz"]);
 }
 
-/// Writes the inventory with etcd on node2, and with this control-plane host.
-fn declare_own_etcd_host(lab: &TestLab, control_plane: &str) {
-    lab.declare(&[control_plane, "node2"], &["node4"]);
-    let both = format!("{control_plane}: {{}}, node2: {{}}");
+/// Writes the inventory with this control-plane host, and with etcd on the `members`.
+pub(super) fn declare_own_etcd_hosts(lab: &TestLab, control_plane: &str, members: &[&str]) {
+    lab.declare(&[&[control_plane][..], members].concat(), &["node4"]);
+    let members = format!("{}: {{}}", members.join(": {}, "));
+    let both = format!("{control_plane}: {{}}, {members}");
     let text = fs::read_to_string(lab.inventory()).expect("an inventory");
     // The group of etcd comes first.
-    let text = text.replacen(&both, "node2: {}", 1);
+    let text = text.replacen(&both, &members, 1);
     let text = text.replacen(&both, &format!("{control_plane}: {{}}"), 1);
     fs::write(lab.inventory(), text).expect("written");
 }
@@ -89,16 +114,20 @@ fn no_write_is_lost_with_the_control_plane_of_a_living_etcd() {
     let mut cluster = SmallCluster::start_changed("livingetcd", "10.99.0.13", |lab| {
         lab.more(&["node2"]);
         make_etcd_external(lab, "node2", "10.99.0.12");
-        declare_own_etcd_host(lab, "node1");
+        declare_own_etcd_hosts(lab, "node1", &["node2"]);
     });
     cluster.lab.more_empty(&["node3"]);
     let lab = &cluster.lab;
     lab.patiently(&["kubectl", "create", "configmap", "after-the-backup"]);
     let process = lab.sh("node2", "pgrep -x etcd");
-    declare_own_etcd_host(lab, "node3");
+    declare_own_etcd_hosts(lab, "node3", &["node2"]);
     lab.run(&["rm", "node1"]);
 
     let empty_since = cluster.read_clock();
+    lab.etcdctl("node2", &["put", "/kopsrun/lock", "another controller"]);
+    let locked = lab.kopsrun(&["recover", "--yes"]);
+    locked.says(6, &["its lock expires"]);
+    lab.etcdctl("node2", &["del", "/kopsrun/lock"]);
     lab.kill_after(&["recover", "--yes"], "forget-old-machines");
     lab.kopsrun(&["recover", "--yes"]).says(
         0,

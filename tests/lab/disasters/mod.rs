@@ -6,6 +6,10 @@ mod changed_nodes;
 
 mod external_etcd;
 
+mod losses;
+
+mod kubespray;
+
 use crate::cluster_check::ClusterCheck;
 use crate::machines::TestLab;
 use crate::machines::kubernetes::{KubeCluster, NODES, OLD, ObjectWriter, PLANES};
