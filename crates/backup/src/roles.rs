@@ -50,6 +50,12 @@ impl NodeArchive {
     pub fn is_of_worker(&self) -> bool {
         self.roles.is_some_and(HostRoles::is_worker)
     }
+
+    /// Returns true if the archive has the manifest of this static pod, even one that is moved aside.
+    pub fn has_static_pod(&self, name: &str) -> bool {
+        let paths = [MANIFESTS, MANIFESTS_ASIDE].map(|dir| format!("{dir}/{name}.yaml"));
+        paths.iter().any(|path| self.file(path).is_some())
+    }
 }
 
 impl SetManifest {
@@ -84,11 +90,8 @@ impl SetManifest {
     /// Returns true if the set is complete, and is from a Kubernetes cluster whose control-plane
     /// nodes run etcd as a static pod. Only such a set can rebuild a control plane.
     pub fn has_stacked_control_plane(&self) -> bool {
-        let manifests = [MANIFESTS, MANIFESTS_ASIDE].map(|dir| format!("{dir}/etcd.yaml"));
         let archives = self.control_planes(&[]);
-        let is_stacked = archives
-            .iter()
-            .any(|node| manifests.iter().any(|path| node.file(path).is_some()));
+        let is_stacked = archives.iter().any(|node| node.has_static_pod("etcd"));
         is_stacked && self.has_kubernetes() && self.is_complete()
     }
 

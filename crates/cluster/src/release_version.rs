@@ -24,6 +24,12 @@ impl ReleaseVersion {
             patch: next()?,
         })
     }
+
+    /// Parses the tag of an image such as `registry.k8s.io/etcd:3.6.5-0`. A digest may follow it.
+    pub fn parse_image(image: &str) -> Option<Self> {
+        let name = image.split('@').next()?;
+        Self::parse(name.rsplit_once(':')?.1)
+    }
 }
 
 impl fmt::Display for ReleaseVersion {

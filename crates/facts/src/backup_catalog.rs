@@ -9,7 +9,6 @@ use kopsrun_backup::{
     BackupError, BackupSet, ClusterFingerprint, DrillVerification, KnownCluster, SetDirectory,
     SetListing, UnpackDirectory,
 };
-use kopsrun_cluster::machine::layout::{MANIFESTS, MANIFESTS_ASIDE};
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::BackupLocations;
 use serde::{Deserialize, Serialize};
@@ -175,11 +174,7 @@ impl SetCatalog {
 
 /// Returns true if the node ran the API server as a static pod, but not etcd.
 pub fn uses_external_etcd(node: &NodeArchive) -> bool {
-    let has_pod = |name: &str| {
-        let paths = [MANIFESTS, MANIFESTS_ASIDE].map(|dir| format!("{dir}/{name}.yaml"));
-        paths.iter().any(|path| node.file(path).is_some())
-    };
-    has_pod("kube-apiserver") && !has_pod("etcd")
+    node.has_static_pod("kube-apiserver") && !node.has_static_pod("etcd")
 }
 
 fn has_external_etcd(manifest: &SetManifest) -> bool {

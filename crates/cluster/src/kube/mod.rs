@@ -27,9 +27,9 @@ pub use k8s_openapi::api::coordination::v1::Lease;
 pub use k8s_openapi::api::core::v1::{ConfigMap, Node, Pod, Service};
 pub use kubeconfig::AdminCredentials;
 pub use node::{
-    CORDON, NodeCordon, NodeTaint, addresses, allocatable, annotations, conditions, cordoned_at,
-    cordoned_by, is_on, is_ready, is_unreachable, kubelet_version, labels, machine_id, provider_id,
-    ready, system_info, taints,
+    CORDON, NODE_LEASES, NodeCordon, NodeTaint, addresses, allocatable, annotations, conditions,
+    cordoned_at, cordoned_by, is_on, is_ready, is_unreachable, kubelet_version, labels, machine_id,
+    provider_id, ready, system_info, taints,
 };
 pub use optimistic_write::WriteResult;
 pub use pod::{

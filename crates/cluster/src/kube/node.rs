@@ -15,6 +15,8 @@ use std::fmt;
 pub(super) const MANAGER: &str = "kopsrun";
 /// The annotation that says who cordoned the node, and why.
 pub const CORDON: &str = "kopsrun.io/cordoned";
+/// The API path of the Leases that the kubelets renew.
+pub const NODE_LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 
 /// A taint as people write it: `key=value:NoSchedule`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -102,8 +102,7 @@ impl EtcdService {
 
     /// Returns the version in the image's tag, or `None` if there is no image or no such tag.
     pub fn version(&self) -> Option<ReleaseVersion> {
-        let name = self.image()?.split('@').next()?;
-        ReleaseVersion::parse(name.rsplit_once(':')?.1)
+        ReleaseVersion::parse_image(self.image()?)
     }
 
     /// Returns the path and content of each file that starts or configures the member. Omits files

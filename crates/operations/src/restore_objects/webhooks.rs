@@ -6,17 +6,14 @@
 use super::checks::format_list_path;
 use super::decide::{ObjectDecisions, PlannedObject};
 use super::pods::{has_all_pods, list_awaited};
-use kopsrun_facts::api_extensions::{is_selected, rejects_pod_while_down};
+use kopsrun_facts::api_extensions::{
+    WEBHOOK_API, WEBHOOK_RESOURCES, is_selected, rejects_pod_while_down,
+};
 use kopsrun_facts::settings::{items, to_text};
 use kopsrun_state::{ClusterState, PlanResult, collect_all};
 use kopsrun_step_engine::hint::quote_value;
 use kopsrun_tools::backup::stored_objects::select::NAMESPACES;
 use serde_json::{Value as Json, json};
-
-const KINDS: [&str; 2] = [
-    "mutatingwebhookconfigurations",
-    "validatingwebhookconfigurations",
-];
 
 /// Returns lines that name each such webhook of the live cluster, and say how to get past it.
 pub(super) fn describe_deadlocks(
@@ -32,10 +29,10 @@ pub(super) fn describe_deadlocks(
         return Ok(Vec::new());
     }
 
-    let paths = KINDS.map(|kind| format!("/apis/admissionregistration.k8s.io/v1/{kind}"));
+    let paths = WEBHOOK_RESOURCES.map(|kind| format!("{WEBHOOK_API}/{kind}"));
     let lists = collect_all(paths.iter().map(|path| state.objects_at(path)))?;
     let mut lines = Vec::new();
-    for (kind, configurations) in KINDS.iter().zip(lists) {
+    for (kind, configurations) in WEBHOOK_RESOURCES.iter().zip(lists) {
         for configuration in configurations {
             let name = format!("{kind}/{}", to_text(&configuration["metadata"]["name"]));
             for webhook in items(&configuration["webhooks"]) {
@@ -158,7 +155,10 @@ mod tests {
 
         let cluster = TestCluster::new();
         let mut state = PlantedState::new(&cluster.cx);
-        for (kind, list) in KINDS.iter().zip([Vec::new(), vec![configuration]]) {
+        for (kind, list) in WEBHOOK_RESOURCES
+            .iter()
+            .zip([Vec::new(), vec![configuration]])
+        {
             let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}");
             state.plant(&["objects_at", &path], list);
         }

@@ -3,7 +3,7 @@
 
 use super::{HostFence, PAUSE, PowerTarget, QuorumStatus, check_live_quorum, switch_power};
 use jiff::Timestamp;
-use kopsrun_cluster::kube::is_ready;
+use kopsrun_cluster::kube::{NODE_LEASES, is_ready};
 use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::fence::HostPower;
 use kopsrun_facts::settings::to_text;
@@ -14,7 +14,6 @@ use std::time::Duration;
 
 /// The time within which a running kubelet renews its Lease. It does so every ten seconds.
 const RENEWAL_LIMIT: Duration = Duration::from_secs(12);
-const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 const SSH_LIMIT: Duration = Duration::from_secs(3);
 
 type LeaseRenewals = BTreeMap<String, Timestamp>;
@@ -103,7 +102,7 @@ impl HostFence {
                 );
             };
             let kube = self.cx.kube().await?;
-            kube.for_each_object(LEASES, |lease| note(lease.use_to_refuse_or_wait()))
+            kube.for_each_object(NODE_LEASES, |lease| note(lease.use_to_refuse_or_wait()))
                 .await?;
         }
         Ok(all)
