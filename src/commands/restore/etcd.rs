@@ -46,7 +46,7 @@ pub(super) struct RestoreEtcdArgs {
     /// The binaries are used for machines that do not have them. Before etcd 3.5, etcdctl is needed instead of etcdutl.
     #[arg(long, value_name = "DIR", env = "KOPSRUN_ETCD_PROGRAMS")]
     programs: Option<PathBuf>,
-    /// Allow a backup set that has not passed a restore drill
+    /// Allow a backup set that has not passed a restore drill, or whose encryption keys are lost
     #[arg(long)]
     unverified: bool,
     /// Allow a backup set that may belong to another cluster

@@ -6,7 +6,7 @@ use kopsrun_backup::BackupSet;
 use kopsrun_facts::encryption::{EncryptionFile, EncryptionKey, SECRETS, describe_key};
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
-use kopsrun_step_engine::hint::suggest_command;
+use kopsrun_step_engine::hint::{suggest_command, suggest_options};
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::{OperationError, StepCheck, groups};
 
@@ -82,7 +82,7 @@ pub(in crate::restore_etcd) fn find_additions(
             describe_key(Some(id))
         );
         if has_read_all && !accepts_loss {
-            return Err(refuse_lost_key(set, loss).into());
+            return Err(refuse_lost_key(loss).into());
         }
         notes.push(loss);
     }
@@ -116,12 +116,10 @@ pub(in crate::restore_etcd) fn find_additions(
     Ok((additions, notes))
 }
 
-fn refuse_lost_key(set: &BackupSet, loss: String) -> OperationError {
-    let accept = suggest_command("or accept their loss", "kopsrun restore etcd");
-    let accept = accept.value(&set.manifest.set).words("--unverified");
+fn refuse_lost_key(loss: String) -> OperationError {
     OperationError::new(loss)
         .hint(suggest_command("use a newer set", "kopsrun backup list"))
-        .hint(accept)
+        .hint(suggest_options("to accept their loss, add", "--unverified"))
 }
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
