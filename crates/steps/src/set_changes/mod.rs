@@ -245,7 +245,7 @@ impl ChangesSinceSet<'_> {
             _ => {}
         }
         if latest.keeps_config_maps {
-            let note = "not set back: the ConfigMaps kubeadm-config, kubelet-config, kube-proxy and cluster-info";
+            let note = "not set back: the ConfigMaps kubeadm-config, kubelet-config and cluster-info, and kube-proxy's API endpoint";
             notes.push(note.to_owned());
         }
 

@@ -16,6 +16,10 @@ const KEPT_MAPS: [(&str, &str); 4] = [
     ("kube-public", "cluster-info"),
 ];
 
+/// The only key that is kept in kube-proxy's ConfigMap. It has the API endpoint. The settings go
+/// back, because no machine has a copy of them and a rollback must be able to undo bad ones.
+const PROXY_KUBECONFIG: &str = "kubeconfig.conf";
+
 /// Returns those that the live cluster has, or `None` if one can't be read.
 pub(super) fn read_live_maps(state: &ClusterState) -> PlanResult<Option<Vec<ConfigMap>>> {
     let reads = KEPT_MAPS.map(|(namespace, name)| state.config_map(namespace, name));
@@ -23,7 +27,7 @@ pub(super) fn read_live_maps(state: &ClusterState) -> PlanResult<Option<Vec<Conf
     Ok(maps.map(|maps| maps.into_iter().flatten().cloned().collect()))
 }
 
-/// Gives the restored ConfigMaps the content of `newest`. It writes only those that differ.
+/// Gives the restored ConfigMaps the kept content of `newest`. It writes only those that differ.
 pub(super) async fn write_newest_maps(
     kube: &KubeClient,
     newest: &[ConfigMap],
@@ -32,13 +36,53 @@ pub(super) async fn write_newest_maps(
         let namespace = wanted.metadata.namespace.as_deref().unwrap_or_default();
         let name = wanted.metadata.name.as_deref().unwrap_or_default();
         let copy = |map: &mut ConfigMap| {
-            map.data.clone_from(&wanted.data);
-            // The annotations say whether a change of this content is unfinished.
-            let annotations = &wanted.metadata.annotations;
-            map.metadata.annotations.clone_from(annotations);
+            copy_kept_content(wanted, map);
             Ok(())
         };
         edit_in(kube, namespace, name, copy).await?;
     }
     Ok(())
+}
+
+fn copy_kept_content(newest: &ConfigMap, restored: &mut ConfigMap) {
+    if newest.metadata.name.as_deref() == Some(settings::PROXY_CONFIGURATION.0) {
+        let data = newest.data.as_ref();
+        let kubeconfig = data.and_then(|data| data.get(PROXY_KUBECONFIG));
+        // A set without this ConfigMap gets none.
+        if let Some((data, kubeconfig)) = restored.data.as_mut().zip(kubeconfig) {
+            data.insert(PROXY_KUBECONFIG.to_owned(), kubeconfig.clone());
+        }
+        return;
+    }
+
+    restored.data.clone_from(&newest.data);
+    // The annotations say whether a change of this content is unfinished.
+    let annotations = &newest.metadata.annotations;
+    restored.metadata.annotations.clone_from(annotations);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn kube_proxy_keeps_only_its_endpoint() {
+        let make = |settings: &str, endpoint: &str| -> ConfigMap {
+            let map = json!({
+                "metadata": { "name": "kube-proxy" },
+                "data": { "config.conf": settings, "kubeconfig.conf": endpoint },
+            });
+            serde_json::from_value(map).expect("a ConfigMap")
+        };
+        let newest = make("bad", "new");
+
+        let mut restored = make("good", "old");
+        copy_kept_content(&newest, &mut restored);
+        assert_eq!(restored, make("good", "new"));
+
+        let mut missing = ConfigMap::default();
+        copy_kept_content(&newest, &mut missing);
+        assert_eq!(missing, ConfigMap::default());
+    }
 }
