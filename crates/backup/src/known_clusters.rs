@@ -84,7 +84,15 @@ impl KnownClusters {
     }
 
     /// Records the current state of this inventory's cluster.
-    pub fn note(&mut self, inventory: &str, now: KnownCluster) {
+    pub fn note(&mut self, inventory: &str, mut now: KnownCluster) {
+        // A UID that can't be read now, for example without quorum, stays known.
+        if now.fingerprint.kube_system_uid.is_none() {
+            let records = self.0.values();
+            let same = records.filter(|before| before.matches_fingerprint(&now.fingerprint));
+            let newest = same.max_by_key(|before| before.at);
+            let uid = newest.and_then(|before| before.fingerprint.kube_system_uid.clone());
+            now.fingerprint.kube_system_uid = uid;
+        }
         self.0.insert(inventory.to_owned(), self.with_history(now));
     }
 

@@ -27,12 +27,7 @@ use std::time::Duration;
 pub async fn live(etcd: &EtcdCluster, cluster_id: u64) -> ClusterFingerprint {
     let mut print = ClusterFingerprint {
         etcd_cluster_id: format!("{cluster_id:x}"),
-        kube_system_uid: etcd
-            .get(kube_object::KUBE_SYSTEM)
-            .await
-            .ok()
-            .flatten()
-            .and_then(|value| kube_object::uid(&value)),
+        kube_system_uid: read_kube_system_uid(etcd).await.ok().flatten(),
         ..ClusterFingerprint::default()
     };
 
@@ -47,6 +42,16 @@ pub async fn live(etcd: &EtcdCluster, cluster_id: u64) -> ClusterFingerprint {
         }
     }
     print
+}
+
+/// Returns the UID of the namespace kube-system, or `None` if etcd has no such namespace. Fails if
+/// the namespace is encrypted.
+pub async fn read_kube_system_uid(etcd: &EtcdCluster) -> Result<Option<String>, OperationError> {
+    let Some(value) = etcd.get(kube_object::KUBE_SYSTEM).await? else {
+        return Ok(None);
+    };
+    let uid = kube_object::uid(&value).map(Some);
+    uid.ok_or_else(|| OperationError::new("the UID of kube-system can't be read"))
 }
 
 /// Adds the host's CA at `path` and its history to `print`. Returns `None` if no CA can be read
@@ -99,6 +104,17 @@ pub async fn note_seen(
     }
 }
 
+/// Makes the running cluster the known one of this inventory, whatever was known before.
+pub async fn note_rebuilt(site: &ClusterSite) -> Result<(), OperationError> {
+    let (etcd, _) = status::open(site).await?;
+    let view = status::after_election(&etcd).await?;
+    let now = read_live_cluster(&etcd, &view).await;
+
+    let mut known = KnownClusters::read(&site.backups)?;
+    known.note(&site.cluster, now);
+    Ok(known.write(&site.backups)?)
+}
+
 /// Refuses the backup of an etcd that has lost the known cluster's data. That backup would become
 /// the newest set, and `recover` would no longer notice the loss.
 pub async fn check_known_data(
@@ -107,7 +123,7 @@ pub async fn check_known_data(
     view: &ClusterView,
 ) -> Result<(), OperationError> {
     let now = read_live_cluster(etcd, view).await;
-    if find_lost_cluster(site, &now, view).is_none() {
+    if find_lost_cluster(site, etcd, &now, view).await.is_none() {
         return Ok(());
     }
 
@@ -125,7 +141,7 @@ pub async fn forget_lost_cluster(site: &ClusterSite) -> Result<(), OperationErro
     let now = read_live_cluster(&etcd, &view).await;
 
     // Several inventories may have a record of the same cluster.
-    while let Some(lost) = find_lost_cluster(site, &now, &view) {
+    while let Some(lost) = find_lost_cluster(site, &etcd, &now, &view).await {
         let mut known = KnownClusters::read(&site.backups)?;
         known.0.retain(|_, seen| *seen != lost);
         known.write(&site.backups)?;
@@ -135,29 +151,55 @@ pub async fn forget_lost_cluster(site: &ClusterSite) -> Result<(), OperationErro
 
 /// Returns the known cluster whose data the running etcd has lost. An unreadable record must not
 /// prevent a backup, and [`note_seen`] warns of it.
-fn find_lost_cluster(
+async fn find_lost_cluster(
     site: &ClusterSite,
+    etcd: &EtcdCluster,
     now: &KnownCluster,
     view: &ClusterView,
 ) -> Option<KnownCluster> {
     let before = last_seen(site, std::slice::from_ref(&now.fingerprint)).ok()??;
-    has_started_empty(&before, now, view.members.len()).then_some(before)
+    // A fingerprint has no UID also if the namespace is encrypted, or if etcd has no quorum.
+    let is_uid_read = now.fingerprint.kube_system_uid.is_some()
+        || !view.stale && read_kube_system_uid(etcd).await == Ok(None);
+    has_started_empty(&before, now, is_uid_read, view.members.len()).then_some(before)
 }
 
-/// Returns true if a cluster has its old CAs, but the data of a new Kubernetes. Without a UID to
-/// compare, the sign is an only member whose revision has fallen.
-fn has_started_empty(before: &KnownCluster, now: &KnownCluster, members: usize) -> bool {
-    let old = &before.fingerprint;
-    let new = &now.fingerprint;
-    let has_other_data = if old.kube_system_uid.is_some() && new.kube_system_uid.is_some() {
-        old.kube_system_uid != new.kube_system_uid
-    } else {
-        // The revision is 0 if the member doesn't answer.
-        members == 1 && (1..before.revision).contains(&now.revision)
-    };
+/// Returns true if a cluster has its old CAs, but not its old data. Without a UID to compare, the
+/// sign is an only member whose revision has fallen.
+fn has_started_empty(
+    before: &KnownCluster,
+    now: &KnownCluster,
+    is_uid_read: bool,
+    members: usize,
+) -> bool {
+    let prints = std::slice::from_ref(&now.fingerprint);
+    if is_uid_read && before.fingerprint.kube_system_uid.is_some() {
+        return has_lost_kube_system(before, prints, now.fingerprint.kube_system_uid.as_ref());
+    }
 
-    let mut paths = new.authorities.keys();
-    has_other_data && paths.any(|path| old.authorities.contains_key(path)) && !new.has_other_ca(old)
+    // The revision is 0 if the member doesn't answer.
+    members == 1
+        && (1..before.revision).contains(&now.revision)
+        && has_known_authorities(before, prints)
+}
+
+/// Returns true if the hosts have the known CAs, but etcd has another kube-system than the known
+/// one, or none. Kubernetes never deletes that namespace. `uid` must have been read from etcd.
+pub fn has_lost_kube_system(
+    known: &KnownCluster,
+    disks: &[ClusterFingerprint],
+    uid: Option<&String>,
+) -> bool {
+    let known_uid = known.fingerprint.kube_system_uid.as_ref();
+    known_uid.is_some() && known_uid != uid && has_known_authorities(known, disks)
+}
+
+/// Returns true if a host has a CA of the known cluster, and no host has another one in its place.
+pub fn has_known_authorities(known: &KnownCluster, disks: &[ClusterFingerprint]) -> bool {
+    let print = &known.fingerprint;
+    let mut paths = disks.iter().flat_map(|disk| disk.authorities.keys());
+    paths.any(|path| print.authorities.contains_key(path))
+        && !disks.iter().any(|disk| disk.has_other_ca(print))
 }
 
 /// Saves the etcd version after an upgrade, so that `backup list` can show which sets are too old.
@@ -442,7 +484,9 @@ mod tests {
             ..KnownCluster::default()
         };
         let before = make_cluster(Some("a"), "old", 100);
-        let is_emptied = |now: KnownCluster| has_started_empty(&before, &now, 1);
+        let is_emptied = |now: KnownCluster| {
+            has_started_empty(&before, &now, now.fingerprint.kube_system_uid.is_some(), 1)
+        };
 
         assert!(is_emptied(make_cluster(Some("b"), "old", 200)));
         assert!(!is_emptied(make_cluster(Some("a"), "old", 50)));
@@ -451,5 +495,9 @@ mod tests {
         assert!(is_emptied(make_cluster(None, "old", 1)));
         assert!(!is_emptied(make_cluster(None, "old", 100)));
         assert!(!is_emptied(make_cluster(None, "old", 0)));
+
+        let without_uid = make_cluster(None, "old", 200);
+        assert!(has_started_empty(&before, &without_uid, true, 3));
+        assert!(!has_started_empty(&before, &without_uid, false, 3));
     }
 }

@@ -2,10 +2,8 @@
 
 use super::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use kopsrun_backup::{ClusterFingerprint, KnownCluster};
-use kopsrun_cluster::etcd::kube_object;
 use kopsrun_facts::cluster_identity;
 use kopsrun_journal::RunSummary;
-use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::groups;
 use kopsrun_step_engine::run_identity::RunIdentity;
@@ -51,11 +49,7 @@ impl ClusterState {
     /// such namespace. Fails if the namespace is encrypted.
     pub fn kube_system_uid(&self) -> PlanResult<Option<&String>> {
         self.observe(&["kube_system_uid"], async |reader| {
-            let Some(value) = reader.etcd().await?.get(kube_object::KUBE_SYSTEM).await? else {
-                return Ok(None);
-            };
-            let uid = kube_object::uid(&value).map(Some);
-            uid.ok_or_else(|| OperationError::new("the UID of kube-system can't be read"))
+            cluster_identity::read_kube_system_uid(reader.etcd().await?).await
         })
         .map(Option::as_ref)
     }

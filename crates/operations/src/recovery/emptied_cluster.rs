@@ -1,13 +1,14 @@
-//! Plans a recovery after the only etcd member has lost its data, and has started again empty.
+//! Plans a recovery after etcd has lost its data, and has started again empty.
 
 use super::{DisasterFacts, RecoveryAction, describe_source};
 use crate::restore_etcd::emptied_member::{find_emptied_revision, is_emptied_disk};
 use crate::restore_etcd::facts::RestoreIntent;
+use kopsrun_facts::cluster_identity::has_lost_kube_system;
 use kopsrun_facts::etcd::detect_quorum::AnsweringMajority;
 use kopsrun_facts::etcd::inspect_member_machine::DataDirState;
-use kopsrun_state::PlanResult;
+use kopsrun_state::{PlanOutcome, PlanResult};
 use kopsrun_step_engine::OperationError;
-use kopsrun_step_engine::hint::suggest_command;
+use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
 
 impl DisasterFacts<'_> {
     /// Returns the host of the emptied member. Returns `None` if the running etcd is no such member,
@@ -32,6 +33,23 @@ impl DisasterFacts<'_> {
             }
         }
         Ok(Some(own.name.as_str()))
+    }
+
+    /// Refuses an etcd that has lost the known data, as a backup does. It may have several members,
+    /// and its revision may have passed the known one.
+    pub(super) fn check_kube_system(&self) -> PlanResult<()> {
+        if let Some(known) = self.known
+            && known.fingerprint.kube_system_uid.is_some()
+            && let Ok(uid) = self.state.kube_system_uid().attempt()?
+            && has_lost_kube_system(known, &self.state.disk_fingerprints(self.site)?, uid)
+        {
+            let why = "the running etcd has lost the cluster's data: the namespace kube-system is missing or has another UID";
+            return Err(OperationError::new(why)
+                .hint("stop each running member and move its data directory aside, then run this command again")
+                .hint(advise_keeping())
+                .into());
+        }
+        Ok(())
     }
 
     /// Returns the restore of the newest verified set over the emptied member on `host`.
@@ -72,13 +90,7 @@ impl DisasterFacts<'_> {
 
         Ok(why
             .hint(suggest_command("list all sets", "kopsrun backup list"))
-            .hint(
-                suggest_command(
-                    "only if you want to keep the running cluster instead of the old one",
-                    "kopsrun backup create",
-                )
-                .words("--other-cluster"),
-            ))
+            .hint(advise_keeping()))
     }
 
     /// Returns true if this restore replaces an emptied member, whose data is still on the disk.
@@ -95,4 +107,9 @@ impl DisasterFacts<'_> {
         let revision = stored.as_ref().map_or(0, |stored| stored.revision);
         Ok(is_emptied_disk(intent, known, revision))
     }
+}
+
+fn advise_keeping() -> OperatorHint {
+    let purpose = "only if you want to keep the running cluster instead of the old one";
+    suggest_command(purpose, "kopsrun backup create").words("--other-cluster")
 }

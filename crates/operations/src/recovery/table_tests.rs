@@ -13,7 +13,8 @@ use std::panic::catch_unwind;
 
 /// The actions of the first assessment, by the number of control-plane nodes, the layout and the
 /// loss. Old and new addresses must give the same plan. A lost control-plane node without an etcd
-/// member is replaced by a later assessment, once etcd is whole.
+/// member is replaced by a later assessment, once etcd is whole. `restore etcd` has a plan of its
+/// own, which moves one member if all etcd machines have new addresses.
 const PLANS: &str = "
 1 Stacked  MemberData   | restore etcd SET
 3 Stacked  MemberData   | replace-node node3
@@ -493,5 +494,24 @@ fn only_a_member_that_has_started_empty_is_overwritten() {
     for (uid, revision, has_known_ca, expected) in cases {
         let plan = describe_restarted_member(uid, revision, has_known_ca);
         assert!(plan.starts_with(expected), "at {revision}: {plan}");
+    }
+}
+
+#[test]
+fn three_members_that_have_started_empty_are_not_taken_for_healthy() {
+    for uid in [json!("new"), Json::Null] {
+        let cell = DisasterCell {
+            size: 3,
+            layout: RecordedLayout::Stacked,
+            loss: PlantedLoss::MemberData,
+            has_new_addresses: false,
+        };
+        let hosts = cell.list_etcd_hosts();
+        let mut recording = EditedRecording::load_cluster(cell);
+        recording.stop_members(&hosts, &hosts);
+        recording.0["state"]["kube_system_uid"] = to_fact(uid);
+
+        let plan = describe_recorded_plan(recording, &hosts);
+        assert!(plan.contains("has lost the cluster's data"), "{plan}");
     }
 }

@@ -2,7 +2,8 @@
 //! has quorum, often with the old cluster ID, and its revision grows as the API server fills it.
 
 use super::facts::RestoreIntent;
-use kopsrun_backup::{ClusterFingerprint, KnownCluster};
+use kopsrun_backup::KnownCluster;
+use kopsrun_facts::cluster_identity::{has_known_authorities, has_lost_kube_system};
 use kopsrun_facts::etcd::detect_quorum::AnsweringMajority;
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult};
 use kopsrun_step_engine::cluster_site::ClusterSite;
@@ -31,10 +32,10 @@ pub(crate) fn find_emptied_revision(
     // Kubernetes never deletes kube-system. With the known UID the data is the cluster's own, even
     // if it is older than the controller has seen.
     let revision = quorum.has.map(|(revision, _)| revision);
-    if let Some(known_uid) = &known.fingerprint.kube_system_uid
+    if known.fingerprint.kube_system_uid.is_some()
         && let Ok(uid) = state.kube_system_uid().attempt()?
     {
-        let is_emptied = uid != Some(known_uid);
+        let is_emptied = has_lost_kube_system(known, &disks, uid);
         return Ok(is_emptied.then_some(revision.unwrap_or_default()));
     }
 
@@ -55,14 +56,6 @@ pub(crate) fn is_emptied_disk(begun: &RestoreIntent, known: &KnownCluster, revis
     begun.emptied_revision.is_some()
         && revision < known.revision
         && !known.had_cluster_id(begun.cluster_id())
-}
-
-/// Returns true if a host has a CA of the known cluster, and no host has another one in its place.
-fn has_known_authorities(known: &KnownCluster, disks: &[ClusterFingerprint]) -> bool {
-    let print = &known.fingerprint;
-    let mut paths = disks.iter().flat_map(|disk| disk.authorities.keys());
-    paths.any(|path| print.authorities.contains_key(path))
-        && !disks.iter().any(|disk| disk.has_other_ca(print))
 }
 
 #[cfg(test)]
