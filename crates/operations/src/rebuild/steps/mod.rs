@@ -2,6 +2,7 @@
 
 mod alarms;
 mod compare;
+mod identity;
 mod old_addresses;
 mod pods;
 mod restore;
@@ -72,7 +73,12 @@ pub(super) fn after_init(rebuild_context: &Arc<RebuildContext>) -> PlanPart {
 pub(super) fn after_joins(rebuild_context: &Arc<RebuildContext>) -> PlanPart {
     let last = bind_steps(
         rebuild_context,
-        [pods::step(), workloads::step(), webhooks::enforce_step()],
+        [
+            pods::step(),
+            workloads::step(),
+            webhooks::enforce_step(),
+            identity::step(),
+        ],
     );
     PlanPart::from_steps(workers::wait_step(rebuild_context)).followed_by(last)
 }
