@@ -3,6 +3,7 @@
 //! (<https://github.com/kubernetes-sigs/kubespray/issues/9696>).
 
 use crate::reconfigure::replace_files::{FileReplacement, RestartCourse};
+use kopsrun_cluster::machine::layout::MANIFESTS_ASIDE;
 use kopsrun_cluster::machine::{ComponentKind, MachineModel};
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, RemoteHost};
 use kopsrun_facts::configuration::update::FileUpdate;
@@ -127,6 +128,52 @@ fn rewrite_list(
     let list: Vec<&str> = members.iter().map(String::as_str).collect();
     let list = list.join(",").replace(',', &separator.to_string());
     Some([&text[..place.start], &list, &text[place.end..]].concat())
+}
+
+/// Returns the text with the URLs `members`, if its list has only servers at `former` addresses.
+fn redirect_list(
+    text: &str,
+    former: &BTreeSet<String>,
+    members: &BTreeSet<String>,
+) -> Option<String> {
+    let is_former =
+        |url: &str| urls::host_and_port(url).is_some_and(|(host, _)| former.contains(&host));
+    let place = find_list(text, FLAG, ',')?;
+    if !text[place].split(',').all(is_former) {
+        return None;
+    }
+    rewrite_list(text, FLAG, ',', members)
+}
+
+/// Gives the URLs `members` to an API server that a restore has stopped, if it knows etcd only at
+/// the `former` addresses. A list with a load balancer stays.
+pub async fn redirect_stopped_server(
+    remote: &RemoteHost,
+    former: &BTreeSet<String>,
+    members: &BTreeSet<String>,
+) -> Result<(), OperationError> {
+    let machine = read_machine(remote).await?;
+    let manifest = format!("{MANIFESTS_ASIDE}/kube-apiserver.yaml");
+    let mut paths = vec![manifest.as_str()];
+    if let Some(server) = machine.component(ComponentKind::ApiServer) {
+        paths.extend(server.files.iter().map(|(path, _)| path.as_str()));
+    }
+    paths.dedup();
+
+    for (path, file) in host_files::files(remote, &paths).await? {
+        let text = String::from_utf8_lossy(file.bytes.expose()).into_owned();
+        let Some(text) = redirect_list(&text, former, members) else {
+            continue;
+        };
+        let [mode, owner, group] = &file.rights();
+        remote
+            .write(&path, text.as_bytes(), [mode, owner, group])
+            .await?;
+        if path != manifest {
+            remote.command(&["systemctl", "daemon-reload"]).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn list_client_urls(etcd: &EtcdCluster) -> Result<BTreeSet<String>, OperationError> {
@@ -434,6 +481,16 @@ mod tests {
 
         let expected = arguments.replace("b:2383", "b:2383;https://c:2383");
         assert_eq!(rewrite_etcd_servers(arguments, &lists), Some(expected));
+    }
+
+    #[test]
+    fn only_a_list_of_former_addresses_is_redirected() {
+        let former: BTreeSet<String> = ["a", "b"].map(str::to_owned).into();
+        let members: BTreeSet<String> = ["https://c:2379".to_owned()].into();
+        let redirect = |list: &str| redirect_list(&format!("{FLAG}{list}"), &former, &members);
+        let expected = format!("{FLAG}https://c:2379");
+        assert_eq!(redirect("https://a:2379,https://b:2379"), Some(expected));
+        assert_eq!(redirect("https://balancer:2379"), None);
     }
 
     #[test]

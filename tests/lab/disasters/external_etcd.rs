@@ -39,7 +39,7 @@ pub(super) fn find_programs(lab: &TestLab) -> String {
     lab.run(&["fetch-etcd"]).trim_end().to_owned()
 }
 
-fn copy_programs(lab: &TestLab, host: &str) {
+pub(super) fn copy_programs(lab: &TestLab, host: &str) {
     let programs = find_programs(lab);
     for name in ["etcd", "etcdctl", "etcdutl"] {
         let target = lab.disk(host).join("usr/local/bin").join(name);
@@ -165,4 +165,46 @@ fn one_command_restores_an_etcd_service_and_then_its_control_plane() {
         ],
     );
     cluster.assert_recovered("node1", &empty_since);
+}
+
+/// Gives node2 an empty successor at the address `new`. The inventory has it at `old`.
+fn replace_etcd_machine(lab: &TestLab, old: &str, new: &str) {
+    lab.run(&["replace", "node2"]);
+    lab.run(&["empty", "node2"]);
+    if new != "10.99.0.12" {
+        let script = format!("ip addr del 10.99.0.12/24 dev eth0; ip addr add {new}/24 dev eth0");
+        lab.sh("node2", &script);
+    }
+    let inventory = fs::read_to_string(lab.inventory()).expect("an inventory");
+    lab.write("inventory.yml", &inventory.replace(old, new));
+}
+
+/// The control plane lives the first time, and is lost with etcd the second time. That move goes back
+/// to the lab's own address of node2, where the check of the cluster expects the member.
+#[test]
+#[ignore = "make test-full"]
+fn the_only_etcd_machine_comes_back_at_a_new_address() {
+    let cluster = SmallCluster::start_changed("movedetcd", "10.99.0.11", |lab| {
+        lab.more(&["node2"]);
+        make_etcd_external(lab, "node2", "10.99.0.12");
+        declare_own_etcd_hosts(lab, "node1", &["node2"]);
+    });
+    let lab = &cluster.lab;
+    let programs = find_programs(lab);
+    let key = "--accept-new-host-key=node2";
+    let recover = ["recover", "--yes", key, "--programs", programs.as_str()];
+
+    replace_etcd_machine(lab, "10.99.0.12", "10.99.0.92");
+    lab.kopsrun(&recover)
+        .says(0, &["moves to 10.99.0.92", "nothing is left to recover"]);
+    lab.patiently(&["kubectl", "get", "pod/web"]);
+
+    super::proven_set(lab);
+    lab.run(&["replace", "node1"]);
+    lab.run(&["empty", "node1"]);
+    replace_etcd_machine(lab, "10.99.0.92", "10.99.0.12");
+    let empty_since = cluster.read_clock();
+    lab.kopsrun(&[&recover[..], &["--accept-new-host-key=node1"]].concat())
+        .says(0, &["moves to 10.99.0.12", "nothing is left to recover"]);
+    cluster.assert_recovered_with("node1", "node2", &empty_since);
 }

@@ -1,10 +1,12 @@
 //! Chooses the hosts that get a restored member, and finds their etcd settings and binaries. No I/O.
 
 use super::RestoreEtcdOptions;
+use super::new_address::{choose_moved_member, has_new_address, list_peer_addresses};
 use super::steps::prepare::list_restored_paths;
 use kopsrun_backup::BackupSet;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
+use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_facts::certs::etcd_files::named_paths;
 use kopsrun_facts::control_plane;
@@ -23,6 +25,8 @@ pub(super) struct ChosenHosts {
     /// Empty machines that cannot become members from the set. They join after the restore, like
     /// any new node.
     pub(super) empty: Vec<String>,
+    /// The empty machine that gets its member at a new address.
+    pub(super) moved_host: Option<String>,
     /// Notes to show in the plan.
     pub(super) notes: Vec<String>,
 }
@@ -45,8 +49,17 @@ pub(super) fn choose_hosts(
     state: &ClusterState,
 ) -> PlanResult<ChosenHosts> {
     let set = changes.map(|changes| changes.set);
+    let planned_move = match set {
+        Some(set) => choose_moved_member(site, set, reachable, state).attempt()?,
+        None => Ok(None),
+    };
+    let moved = planned_move.as_ref().ok().and_then(Option::as_ref);
     let choices = collect_all(reachable.iter().map(|name| {
-        match (choose_host(site, set, name, state)?, changes) {
+        let choice = match moved.filter(|host| host.name == *name) {
+            Some(host) => HostChoice::Member(Box::new(host.clone())),
+            None => choose_host(site, set, name, state)?,
+        };
+        match (choice, changes) {
             (HostChoice::Member(host), Some(changes)) => keep_old_files_out(host, changes, state),
             (choice, _) => Ok(choice),
         }
@@ -78,6 +91,10 @@ pub(super) fn choose_hosts(
     if hosts.is_empty()
         && let Some(mut why) = first_lack
     {
+        if let Err(obstacle) = &planned_move {
+            let obstacle = &obstacle.message;
+            why = why.hint(format!("no member can get a new address: {obstacle}"));
+        }
         if let Some(set) = set.filter(|set| set.manifest.has_stacked_control_plane()) {
             let purpose = "or let kopsrun set up the whole control plane on the empty machines";
             why = why.hint(suggest_command(purpose, "kopsrun rebuild").value(&set.manifest.set));
@@ -98,6 +115,13 @@ pub(super) fn choose_hosts(
             ));
         }
     }
+    notes.extend(moved.map(|host| {
+        format!(
+            "the member on {} moves to {}: its settings, its certificates and the API servers get that address. The old etcd machines must stay powered off",
+            host.name,
+            list_peer_addresses(&host.settings).join(", ")
+        )
+    }));
     notes.extend(describe_events(&hosts));
     for host in &empty {
         notes.push(format!(
@@ -108,6 +132,7 @@ pub(super) fn choose_hosts(
     Ok(ChosenHosts {
         hosts,
         empty,
+        moved_host: moved.map(|host| host.name.clone()),
         notes,
     })
 }
@@ -123,6 +148,9 @@ fn choose_host(
     // A host without etcd settings is no reason to refuse if it turns out to be empty.
     let lack = match find_member_host(site, set, name, state).attempt()? {
         Ok(found) if !found.machine.can_run => found.service.refuse_missing_runtime(name),
+        Ok(found) if found.bare && has_new_address(site, name, &found.settings, state)? => {
+            refuse_new_address(set, name, &found.settings, host.addresses()?)
+        }
         Ok(found) if host.lacks_listen_address(&found.settings)? => {
             stored_data::refuse_moved_host(name)
         }
@@ -145,6 +173,48 @@ fn choose_host(
     } else {
         Err(lack.into())
     }
+}
+
+/// Returns the failure for a new machine whose addresses are `actual`. The settings and
+/// certificates in the set are for the old address, and no member runs that could be copied.
+fn refuse_new_address(
+    set: Option<&BackupSet>,
+    name: &str,
+    settings: &EtcdSettings,
+    actual: &[String],
+) -> OperationError {
+    let is_local = |text: &str| text.starts_with("fe80:") || ["127.0.0.1", "::1"].contains(&text);
+    let actual = actual.iter().map(String::as_str);
+    let actual: Vec<_> = actual.filter(|text| !is_local(text)).collect();
+    let why = OperationError::new(format!(
+        "{name} is at {}, but the backup set can restore its etcd member only at {}",
+        actual.join(", "),
+        list_peer_addresses(settings).join(", ")
+    ))
+    .hint(format!(
+        "give {name} its old address again, also in the inventory"
+    ));
+
+    let snapshot = set.and_then(|set| set.manifest.snapshot.as_ref());
+    let members = snapshot.into_iter().flat_map(|snapshot| &snapshot.members);
+    let others = members.filter(|member| member.peer_urls != settings.peer_urls());
+    let others: Vec<_> = others.map(|member| member.name.as_str()).collect();
+    let set = match set {
+        Some(set) if !others.is_empty() => set,
+        _ => return why.hint("then run this command again"),
+    };
+
+    let purpose = format!(
+        "the other machines may keep new addresses; restore on {name}, and confirm for each of {} that its old machine is powered off",
+        others.join(", ")
+    );
+    let restore = suggest_command(purpose, "kopsrun restore etcd")
+        .value(&set.manifest.set)
+        .words("--fenced MEMBER");
+    why.hint(restore).hint(suggest_command(
+        "then bring back the rest",
+        "kopsrun recover",
+    ))
 }
 
 /// Returns true if the host's kubelet has a configuration, and the files that its flags name. A
@@ -420,6 +490,40 @@ mod tests {
         assert!(state.result(|state| has_kubelet_settings("node1", state)));
         state.plant(&key, vec!["/var/lib/kubelet/config.yaml".to_owned()]);
         assert!(!state.result(|state| has_kubelet_settings("node1", state)));
+    }
+
+    #[test]
+    fn a_new_address_is_noticed_also_if_etcd_listens_on_all_addresses() {
+        let cluster = PlantedState::load_cluster("units-healthy");
+        let site = &cluster.cx.site;
+        let mut state = PlantedState::new(&cluster.cx);
+        let actual = vec!["127.0.0.1".to_owned(), "192.0.2.2".to_owned()];
+        state.plant(&["hosts", "node1", "addresses"], actual.clone());
+        let make_settings = |listens: &str, advertised: &str| {
+            let mut settings = EtcdSettings::default();
+            let names = ["LISTEN_PEER_URLS", "INITIAL_ADVERTISE_PEER_URLS"].map(str::to_owned);
+            let urls = [listens, advertised].map(|address| format!("https://{address}:2380"));
+            settings.values.extend(names.into_iter().zip(urls));
+            settings
+        };
+
+        for (listens, advertised, is_new) in [
+            ("192.0.2.1", "192.0.2.1", true),
+            ("0.0.0.0", "192.0.2.1", true),
+            ("0.0.0.0", "192.0.2.2", false),
+            ("0.0.0.0", "etcd.example.org", false),
+            ("192.0.2.2", "192.0.2.1", false),
+        ] {
+            let settings = make_settings(listens, advertised);
+            let answer = state.result(|state| has_new_address(site, "node1", &settings, state));
+            assert_eq!(answer, is_new, "{listens} {advertised}");
+        }
+
+        let settings = make_settings("0.0.0.0", "192.0.2.1");
+        assert_eq!(
+            refuse_new_address(None, "node1", &settings, &actual).message,
+            "node1 is at 192.0.2.2, but the backup set can restore its etcd member only at 192.0.2.1"
+        );
     }
 
     #[test]

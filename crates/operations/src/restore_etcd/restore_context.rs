@@ -32,6 +32,8 @@ pub(super) struct RestoreContext {
     /// The decrypted snapshot, verified against the manifest.
     pub(super) snapshot: Arc<PlainFile>,
     pub(super) hosts: Vec<RestoreHost>,
+    /// The empty machine that gets its member at a new address.
+    pub(super) moved_host: Option<String>,
     /// The control-plane nodes that run no etcd member.
     pub(super) control_plane_hosts: Vec<String>,
     pub(super) keys: Vec<super::steps::keys::KeyAddition>,

@@ -2,10 +2,13 @@
 
 use super::node_marks;
 use crate::restore_etcd::restore_context::RestoreContext;
+use kopsrun_cluster::etcd::etcd_settings::host_of;
 use kopsrun_facts::etcd::member_host;
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::{OperationError, StepCheck};
 use kopsrun_steps::supervise;
+use kopsrun_steps::update_apiservers::redirect_stopped_server;
+use std::collections::BTreeSet;
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
     let sentence =
@@ -19,7 +22,29 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
     member_host::check_control_plane(&restore.cx.site, &restore.all_hosts()).await
 }
 
+/// Gives the API servers the restored members, if none of them is at an address of the set. They
+/// would never become ready otherwise.
+async fn redirect_api_servers(restore: &RestoreContext) -> Result<(), OperationError> {
+    let snapshot = restore.set.manifest.snapshot.iter();
+    let old_members = snapshot.flat_map(|snapshot| &snapshot.members);
+    let old_urls = old_members.flat_map(|member| &member.peer_urls);
+    let former: BTreeSet<String> = old_urls.map(|url| host_of(url).to_owned()).collect();
+
+    let mut urls = BTreeSet::new();
+    for host in &restore.hosts {
+        urls.extend(host.settings.client_urls().into_iter().take(1));
+    }
+    if urls.iter().any(|url| former.contains(host_of(url))) {
+        return Ok(());
+    }
+    for remote in restore.connect_all().await? {
+        redirect_stopped_server(&remote, &former, &urls).await?;
+    }
+    Ok(())
+}
+
 async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
+    Box::pin(redirect_api_servers(restore)).await?;
     restore.pods.read_hosts_early(&restore.cx).await;
     restore.run_part_everywhere("control-plane").await?;
     let cx = &restore.cx;

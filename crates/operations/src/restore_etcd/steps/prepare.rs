@@ -1,5 +1,6 @@
 //! The step that installs missing etcd binaries, settings and certificates on the hosts.
 
+use crate::restore_etcd::new_address::{finish_move, list_unchanged_paths};
 use crate::restore_etcd::restore_context::RestoreContext;
 use kopsrun_backup::RestoreOptions;
 use kopsrun_backup::archive::digest;
@@ -84,6 +85,13 @@ async fn missing_prerequisite(
     if !host.service.pod && !machine.unit {
         return Ok(Some("the etcd service"));
     }
+    if restore.moved_host.as_ref() == Some(&host.name) {
+        for (path, _) in host.service.files() {
+            if remote.stat(&path).await?.is_none() {
+                return Ok(Some("the settings for its new address"));
+            }
+        }
+    }
 
     let tool = remote.stat(&host.restorer).await?;
     if !tool.is_some_and(|tool| tool.executable) {
@@ -155,9 +163,16 @@ async fn files_of_set(
     };
     restore.run_playbook_tag(host, "prepare").await?;
 
+    let is_moved = restore.moved_host.as_ref() == Some(name);
+    let only = if is_moved {
+        list_unchanged_paths(archive, host)
+    } else {
+        list_restored_paths(archive, host)
+    };
+
     let options = RestoreOptions {
         check: false,
-        only: list_restored_paths(archive, host),
+        only,
         api_server_files: false,
         // The plan has already checked the origin of the set, and compared more than the CA.
         force_ca: true,
@@ -167,6 +182,10 @@ async fn files_of_set(
         kopsrun_backup::restore(&restore.set, remote, &BTreeMap::new(), &options, &NullSink)
             .await
             .map_err(|halfway| OperationError::from(halfway.error))?;
+    if is_moved {
+        Box::pin(finish_move(remote, archive, host)).await?;
+    }
+
     restore.note(
         MessageLevel::Info,
         format!(
