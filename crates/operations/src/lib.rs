@@ -30,6 +30,7 @@ pub mod patch;
 pub mod rebuild;
 pub mod recover_etcd;
 pub mod recovery;
+pub mod reinstall_nodes;
 pub mod remove_node;
 pub mod renew_certs;
 pub mod replace_node;
@@ -119,6 +120,7 @@ define_requests! {
     Patch(patch::PatchOptions),
     Rebuild(rebuild::RebuildOptions),
     Recover(recovery::RecoverOptions),
+    ReinstallNodes(reinstall_nodes::ReinstallOptions),
     RemoveNode(remove::RemoveOptions),
     RenewCerts(renew_certs::RenewOptions),
     ReplaceNode(replace_node::ReplaceOptions),

@@ -73,6 +73,12 @@ pub(super) fn adopt_live_data(
         .finish()
 }
 
+/// Refuses unless etcd works, has the set's cluster, and has no Secret whose key the set lacks.
+pub(crate) fn check_living_etcd(set: &BackupSet, state: &ClusterState) -> PlanResult<()> {
+    require_own_etcd(set, state)?;
+    require_encryption_keys(set, state)
+}
+
 /// Returns the notes with which the plan begins.
 pub(super) fn describe_sources(set: &SetManifest) -> Vec<String> {
     vec![

@@ -6,7 +6,7 @@
 
 mod configuration;
 mod differences;
-mod external_etcd;
+pub(crate) mod external_etcd;
 mod kept_workers;
 mod leftovers;
 mod newer_versions;

@@ -8,6 +8,7 @@ use crate::driver::FROM_REPORT;
 use crate::rebuild::RebuildOptions;
 use crate::recover_etcd::select_survivor::{LogEnd, list_log_ends};
 use crate::recover_etcd::{self, RecoverEtcdOptions};
+use crate::reinstall_nodes::ReinstallOptions;
 use crate::renew_certs;
 use crate::replace_node::ReplaceOptions;
 use crate::start_etcd::StartEtcdOptions;
@@ -213,6 +214,7 @@ impl RecoverOptions {
                     ..RebuildOptions::default()
                 })
             }
+            RecoveryAction::Reinstall(set) => ReinstallOptions { set }.into(),
             RecoveryAction::Reclaim => MemberChange::Reclaim {}.into(),
             RecoveryAction::RemoveCorrupt { ids, .. } => MemberChange::RemoveCorrupt(ids).into(),
             RecoveryAction::RemoveMember(id) => MemberChange::Remove(id).into(),

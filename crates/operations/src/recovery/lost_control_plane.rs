@@ -3,8 +3,9 @@
 
 use super::{DisasterFacts, RecoveryAction, describe_source, describe_unreached};
 use crate::rebuild;
+use crate::reinstall_nodes;
 use crate::replace_node::ReplaceOptions;
-use crate::restore_etcd::lost_nodes::list_lost_hosts;
+use crate::restore_etcd::lost_nodes::{INSTALL_MARK, find_marked_set, list_lost_hosts};
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_facts::backup_catalog::ListedSet;
 use kopsrun_facts::creation::CreationState;
@@ -211,18 +212,78 @@ impl DisasterFacts<'_> {
         Ok(Some(set.name.clone()))
     }
 
-    /// Returns the backup set whose files rebuild the control plane beside an external etcd. Returns
-    /// `None` if a machine has something of a node, or if no set allows a rebuild.
-    pub(super) fn choose_external_rebuild(
+    /// Returns the action that brings the control plane back beside an external etcd, if there is one.
+    pub(super) fn choose_action_beside_etcd(
         &self,
         notes: &mut Vec<String>,
-    ) -> PlanResult<Option<String>> {
-        let hosts = groups::control_plane_hosts(self.site);
-        let (hosts, unreachable) = self.state.split_reachable(hosts)?;
-        if hosts.is_empty() || !self.have_only_etcd(&hosts)? {
+    ) -> PlanResult<Option<RecoveryAction>> {
+        // A machine or a set that can't be read must not stop the repair of etcd.
+        match self.choose_reinstallation(notes).attempt()? {
+            Ok(Some(set)) => return Ok(Some(RecoveryAction::Reinstall(set))),
+            Ok(None) => {}
+            Err(why) => {
+                let warning = format!("the control plane can't be examined: {}", why.message);
+                self.state.warn(None, warning);
+            }
+        }
+        let set = self.choose_external_rebuild(notes)?;
+        Ok(set.map(RecoveryAction::RebuildBesideEtcd))
+    }
+
+    /// Returns the backup set that installs kubespray's control plane on the hosts without a member,
+    /// or `None` if there is nothing to install. A report has no marks and no files of a set.
+    fn choose_reinstallation(&self, notes: &mut Vec<String>) -> PlanResult<Option<String>> {
+        let hosts = separate_control_planes::list(self.site);
+        if hosts.is_empty() || self.state.is_for_report() {
             return Ok(None);
         }
 
+        let (hosts, _) = self.state.split_reachable(hosts)?;
+        let begun = self.find_begun_installation(&hosts)?;
+        let name = match begun {
+            Some(name) => name,
+            None if hosts.is_empty() || !self.lack_api_server(&hosts)? => return Ok(None),
+            None => match self.find_external_set()? {
+                Some(set) => set.name.as_str(),
+                None => return Ok(None),
+            },
+        };
+
+        let set = self.state.backup_set(name)?;
+        let lost = list_lost_hosts(self.site, set, &hosts, self.state)?;
+        if lost.archives.is_empty() {
+            return Ok(None);
+        }
+        notes.push(match begun {
+            Some(_) => "an installation was interrupted and will be finished first".to_owned(),
+            None => format!(
+                "no control-plane machine has Kubernetes: {}",
+                hosts.join(", ")
+            ),
+        });
+        Ok(Some(name.to_owned()))
+    }
+
+    /// Returns the set of an unfinished installation on `hosts`. While an API server is ready, a mark
+    /// counts only after an interrupted run: it may be a leftover on a node that was finished by hand.
+    fn find_begun_installation<'a>(&'a self, hosts: &'a [String]) -> PlanResult<Option<&'a str>> {
+        let hosts = hosts.iter().map(|host| self.state.host(host));
+        let marks = collect_all(hosts.clone().map(find_marked_set))?;
+        let Some(set) = marks.into_iter().flatten().next() else {
+            return Ok(None);
+        };
+
+        let newest = self.list_runs(reinstall_nodes::COMMAND).next();
+        if newest.is_some_and(|run| self.is_interrupted(run)) {
+            return Ok(Some(set));
+        }
+        let answers = collect_all(hosts.map(|host| host.is_api_server_ready().attempt()))?;
+        Ok((!answers.contains(&Ok(true))).then_some(set))
+    }
+
+    /// Returns the cluster's newest set with an external etcd. A drill would prove only the snapshot,
+    /// so the newest files are the best.
+    fn find_external_set(&self) -> PlanResult<Option<&ListedSet>> {
         let cluster = match self.known {
             None => self.state.expected_cluster().attempt()?.unwrap_or_default(),
             known => known,
@@ -230,9 +291,20 @@ impl DisasterFacts<'_> {
         if cluster.is_none_or(|cluster| cluster.fingerprint.kube_system_uid.is_none()) {
             return Ok(None);
         }
-        // A drill would prove only the snapshot, so the newest files are the best.
         let sets = self.state.all_sets()?.list_sets_of(cluster);
-        let Some(set) = sets.into_iter().rfind(|set| set.has_external_etcd) else {
+        Ok(sets.into_iter().rfind(|set| set.has_external_etcd))
+    }
+
+    /// Returns the backup set whose files rebuild the control plane beside an external etcd. Returns
+    /// `None` if a machine has something of a node, or if no set allows a rebuild.
+    fn choose_external_rebuild(&self, notes: &mut Vec<String>) -> PlanResult<Option<String>> {
+        let hosts = groups::control_plane_hosts(self.site);
+        let (hosts, unreachable) = self.state.split_reachable(hosts)?;
+        if hosts.is_empty() || !self.have_only_etcd(&hosts)? {
+            return Ok(None);
+        }
+
+        let Some(set) = self.find_external_set()? else {
             return Ok(None);
         };
 
@@ -268,17 +340,74 @@ impl DisasterFacts<'_> {
         let Some(set) = self.state.controller_set(name)? else {
             return Ok(false);
         };
-        Ok(!list_lost_hosts(self.site, set, self.hosts, self.state)?.is_empty())
+        let lost = list_lost_hosts(self.site, set, self.hosts, self.state)?;
+        Ok(!lost.archives.is_empty())
+    }
+
+    /// Names the command that finishes an installation which a restore has begun. Refuses if no API
+    /// server is ready, because no other action helps then. The mark alone starts no restore: it may
+    /// be a leftover on a node that was finished by hand.
+    pub(super) fn check_install_marks(&self, notes: &mut Vec<String>) -> PlanResult<()> {
+        // A report has no marks.
+        if self.state.is_for_report() {
+            return Ok(());
+        }
+
+        // A machine that can't be read must not stop the recovery of the others.
+        let mut hosts = groups::control_plane_hosts(self.site);
+        hosts.retain(|host| self.hosts.contains(host));
+        let marks = collect_all(hosts.iter().map(|host| {
+            let mark = find_marked_set(self.state.host(host)).attempt()?;
+            Ok(mark.ok().flatten().map(|set| (host, set)))
+        }))?;
+        let marks: Vec<_> = marks.into_iter().flatten().collect();
+        let Some(first) = marks.first() else {
+            return Ok(());
+        };
+
+        let set = first.1;
+        let of_set = marks.iter().filter(|mark| mark.1 == set);
+        let names: Vec<_> = of_set.map(|mark| mark.0.as_str()).collect();
+        let names = names.join(", ");
+        let text = format!("the installation of {names} from backup set {set} was interrupted");
+        let leftover = format!("if it was finished by hand, delete {INSTALL_MARK} on {names}");
+        let finish = suggest_command(
+            "otherwise, finish it from the controller that began it",
+            "kopsrun restore etcd",
+        )
+        .value(set);
+
+        let servers = groups::control_plane_hosts(self.site);
+        let (servers, _) = self.state.split_reachable(servers)?;
+        let servers = servers.iter().map(|host| self.state.host(host));
+        let answers = collect_all(servers.map(|host| host.is_api_server_ready().attempt()))?;
+        if answers.contains(&Ok(true)) {
+            notes.push(format!("{text}; {leftover}; {finish}"));
+            return Ok(());
+        }
+
+        let anew = suggest_command(
+            "or restore again from any controller, and lose all that was written since the backup",
+            "kopsrun restore etcd",
+        )
+        .value(set)
+        .words("--rollback");
+        let why = OperationError::new(text).hint(leftover);
+        Err(why.hint(finish).hint(anew).into())
+    }
+
+    /// Returns true if each of the `hosts` is known to have no API server.
+    fn lack_api_server(&self, hosts: &[String]) -> PlanResult<bool> {
+        let models = hosts.iter();
+        let models = collect_all(models.map(|host| self.state.host(host).machine().attempt()))?;
+        Ok(models.into_iter().all(|model| {
+            model.is_ok_and(|model| model.component(ComponentKind::ApiServer).is_none())
+        }))
     }
 
     /// Returns true if none of the `hosts` has an API server, or another trace of a node.
     fn have_only_etcd(&self, hosts: &[String]) -> PlanResult<bool> {
-        let models = hosts.iter();
-        let models = collect_all(models.map(|host| self.state.host(host).machine().attempt()))?;
-        let lack_api_server = models.into_iter().all(|model| {
-            model.is_ok_and(|model| model.component(ComponentKind::ApiServer).is_none())
-        });
-        if !lack_api_server {
+        if !self.lack_api_server(hosts)? {
             return Ok(false);
         }
 

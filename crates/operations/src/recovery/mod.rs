@@ -74,6 +74,8 @@ pub enum RecoveryAction {
     Rebuild(String),
     /// Do the same beside an external etcd, which keeps its data.
     RebuildBesideEtcd(String),
+    /// Install kubespray's control plane from this backup set, beside an etcd that keeps its data.
+    Reinstall(String),
     Reclaim,
     RemoveCorrupt {
         ids: Vec<u64>,
@@ -96,6 +98,7 @@ impl fmt::Display for RecoveryAction {
             Self::Restore(set) => write!(f, "restore etcd {set}"),
             Self::RestoreOverEmptied(set) => write!(f, "restore etcd {set} --rollback"),
             Self::Rebuild(set) | Self::RebuildBesideEtcd(set) => write!(f, "rebuild {set}"),
+            Self::Reinstall(set) => write!(f, "install the control plane from {set}"),
             Self::Reclaim => write!(f, "etcd reclaim"),
             Self::RemoveCorrupt {
                 has_alarm: true, ..
@@ -221,6 +224,7 @@ fn assess(
         let action = facts.choose_set_for_emptied(host, &mut plan.notes)?;
         plan.actions.push(action);
     } else if census.quorum.is_some() {
+        facts.check_install_marks(&mut plan.notes)?;
         facts.with_quorum(&mut plan)?;
     } else {
         let empty_hosts = facts.list_empty_hosts();
@@ -248,8 +252,8 @@ fn assess(
         let is_rebuild = matches!(action, Ok(RecoveryAction::Rebuild(_)));
         let is_restore = matches!(action, Ok(RecoveryAction::Restore(_)));
         plan.actions.push(action?);
-        if is_restore && let Some(set) = facts.choose_external_rebuild(&mut plan.notes)? {
-            plan.actions.push(RecoveryAction::RebuildBesideEtcd(set));
+        if is_restore && let Some(next) = facts.choose_action_beside_etcd(&mut plan.notes)? {
+            plan.actions.push(next);
         } else if !is_rebuild {
             plan.actions
                 .extend(empty_hosts?.into_iter().map(RecoveryAction::ReplaceNode));

@@ -79,11 +79,9 @@ impl DisasterFacts<'_> {
     }
 
     /// Checks that the running etcd is the cluster that the disks and the controller know.
-    fn check_running_cluster(
-        &self,
-        view: &ClusterView,
-        revision: i64,
-    ) -> Result<(), OperationError> {
+    fn check_running_cluster(&self, view: &ClusterView, revision: i64) -> PlanResult<()> {
+        self.check_kube_system()?;
+
         // With an empty disk, kubeadm's first member starts a new cluster of its own. No other
         // member may join that cluster.
         if let Some(seen) = self.known.filter(|seen| seen.revision > revision) {
@@ -91,7 +89,7 @@ impl DisasterFacts<'_> {
                 "the running etcd has restarted empty or from older data: it is at revision {revision}, but the cluster had reached {}",
                 seen.revision
             ))
-            .hint("stop that etcd and move its data directory aside, then run this command again"));
+            .hint("stop that etcd and move its data directory aside, then run this command again").into());
         }
 
         if let Some((host, _)) = self
@@ -114,7 +112,8 @@ impl DisasterFacts<'_> {
                     "kopsrun recover --from",
                 )
                 .value(&host),
-            ));
+            )
+            .into());
         }
         Ok(())
     }
@@ -170,10 +169,9 @@ impl DisasterFacts<'_> {
         // Kubernetes comes before the lost members, because their replacement may need it.
         if view.alarms.is_empty()
             && !plan.actions.contains(&RecoveryAction::StartEtcd)
-            && let Some(set) = self.choose_external_rebuild(&mut plan.notes)?
+            && let Some(action) = self.choose_action_beside_etcd(&mut plan.notes)?
         {
-            plan.actions
-                .insert(0, RecoveryAction::RebuildBesideEtcd(set));
+            plan.actions.insert(0, action);
         }
 
         let unhealthy = view.members.iter().filter(|seen| !seen.healthy());

@@ -4,6 +4,7 @@
 use super::choose_hosts::{ChosenHosts, choose_control_plane_hosts, choose_hosts};
 use super::emptied_member::{find_emptied_revision, is_emptied_disk};
 use super::facts::{RestoreFacts, RestoreIntent};
+use super::new_address::list_silent_urls;
 use super::restore_context::RestoreContext;
 use super::{COMMAND, INTENT, RestoreEtcdOptions, RestoreFindings, lost_nodes, plan, steps};
 use kopsrun_backup::manifest::SnapshotManifest;
@@ -69,13 +70,16 @@ pub(super) fn decide(
 
     let (control_plane_hosts, unreached_notes) = choose_control_plane_hosts(site, state)?;
     let all_hosts = member_host::all_hosts(&chosen.hosts, &control_plane_hosts);
-    let accepts_loss = options.overrides.unverified || plan.running;
+    // Only a live cluster has better data to protect. Without one, a refusal would prolong the
+    // outage, even where the set holds a survivor's own data.
+    let accepts_loss = options.overrides.unverified || !is_live;
     let (keys, key_notes) =
         steps::keys::find_additions(site, set, &all_hosts, accepts_loss, state)?;
     let members = member_host::all_hosts(&chosen.hosts, &[]);
-    let lost_nodes = lost_nodes::plan_nodes(site, &changes, &members, state)?;
+    let lost = lost_nodes::list_lost_hosts(site, set, &members, state)?;
+    let lost_nodes = lost_nodes::plan_nodes(site, &changes, lost.archives, state)?;
     let node_notes = lost_nodes.iter().flat_map(|node| node.notes.clone());
-    let node_notes = node_notes.collect();
+    let node_notes = node_notes.chain(lost.notes).collect();
 
     let restore = RestoreContext {
         // A client from before the restore must not be used after it.
@@ -83,6 +87,7 @@ pub(super) fn decide(
         set: set.clone(),
         snapshot: Arc::clone(snapshot),
         hosts: chosen.hosts,
+        moved_host: chosen.moved_host,
         control_plane_hosts,
         keys,
         lost_nodes,
@@ -307,7 +312,8 @@ impl RestoreInput<'_> {
                 .map(|host| self.state.archived_etcd_service(self.set, host).attempt()),
         )?;
 
-        let mut peer_urls = BTreeSet::new();
+        let silent = list_silent_urls(self.set, &self.chosen.hosts, self.reachable, self.state)?;
+        let mut peer_urls: BTreeSet<String> = silent.into_iter().collect();
         for host in &self.chosen.hosts {
             peer_urls.extend(host.future_member().peer_urls.clone());
         }

@@ -9,12 +9,12 @@ use kopsrun_cluster::etcd::etcd_settings::host_of;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_cluster::machine::layout::{
     ADMIN_KUBECONFIG, API_SERVER_MANIFEST, CONTROL_PLANE_SETTINGS, KUBE_DIR, KUBEADM_PKI,
-    KUBELET_UNIT, KUBESPRAY_PKI, KUBESPRAY_SETTINGS, MACHINE_SETTINGS, MANIFESTS_ASIDE,
-    NODE_SETTINGS, UNIT_DIRECTORY,
+    KUBELET_UNIT, KUBESPRAY_ETCD_PKI, KUBESPRAY_PKI, KUBESPRAY_SETTINGS, MACHINE_SETTINGS,
+    MANIFESTS_ASIDE, NODE_SETTINGS, UNIT_DIRECTORY,
 };
 use kopsrun_facts::node::kubeconfig;
 use kopsrun_facts::template::node_system::{NodeProgram, NodeSystem, is_plain_word};
-use kopsrun_state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
+use kopsrun_state::{ClusterHost, ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::{OperationError, groups};
@@ -24,8 +24,8 @@ use kopsrun_tools::backup::record::SYSTEM_FILE;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The file that a machine has while it is installed. Such a machine is not empty any more, and
-/// may already have the manifest of an API server.
-pub(super) const INSTALL_MARK: &str = "/var/lib/kopsrun-reinstall";
+/// may already have the manifest of an API server. The file holds the name of the set.
+pub(crate) const INSTALL_MARK: &str = "/var/lib/kopsrun-reinstall";
 pub(super) const RUNTIME_UNIT: &str = "containerd.service";
 /// The programs without which no static pod starts.
 const NEEDED_PROGRAMS: [&str; 5] = [
@@ -40,41 +40,59 @@ const MAX_SOURCES: usize = 10;
 
 /// The SHA-256 of a host's files, by path.
 type FileChecksums = BTreeMap<String, String>;
+/// Programs, by the workers that say they have them, in the order in which these are tried.
+type ProgramSources = BTreeMap<Vec<String>, Vec<NodeProgram>>;
+
+/// The hosts that get their control plane from a set.
+#[derive(Default)]
+pub(crate) struct LostHosts<'a> {
+    pub(crate) archives: Vec<&'a NodeArchive>,
+    /// What remains to be done for the hosts that are left out.
+    pub(super) notes: Vec<String>,
+}
 
 /// A control-plane node whose machine is empty, and what it gets.
-pub(super) struct LostNode {
-    pub(super) archive: NodeArchive,
+#[derive(Clone)]
+pub(crate) struct LostNode {
+    pub(crate) archive: NodeArchive,
     /// The system of the lost machine.
     pub(super) system: NodeSystem,
     /// The paths at and below which the machine gets the files of `archive`.
     pub(super) paths: Vec<String>,
-    /// The programs that the machine lacks, by the worker that has them.
-    pub(super) programs: BTreeMap<String, Vec<NodeProgram>>,
+    /// The programs that the machine lacks.
+    pub(super) programs: ProgramSources,
     /// The packages of the commands that the machine lacks.
     pub(super) tools: BTreeSet<String>,
     /// The entries for `/etc/hosts`: by name, the address.
     pub(super) host_entries: BTreeMap<String, String>,
-    pub(super) notes: Vec<String>,
+    pub(crate) notes: Vec<String>,
 }
 
-/// Returns those of the etcd hosts `members` that get their control plane from the set. While one
+/// Returns the set from which an installation was begun on the host, and not finished by kopsrun.
+pub(crate) fn find_marked_set(host: ClusterHost<'_>) -> PlanResult<Option<&str>> {
+    let text = host.text_of_file(INSTALL_MARK)?;
+    Ok(text.map(str::trim).filter(|name| is_plain_word(name)))
+}
+
+/// Returns those of the reachable `candidates` that get their control plane from the set. While one
 /// control-plane node has an API server, that is none: `replace-node` copies its newer files.
+/// It is also none if the set can't install them, because etcd must be restored all the same.
 pub(crate) fn list_lost_hosts<'a>(
     site: &ClusterSite,
     set: &'a BackupSet,
-    members: &[String],
+    candidates: &[String],
     state: &ClusterState,
-) -> PlanResult<Vec<&'a NodeArchive>> {
+) -> PlanResult<LostHosts<'a>> {
     let control_plane_hosts = groups::control_plane_hosts(site);
     let authority = format!("{KUBESPRAY_PKI}/ca.crt");
-    let archives = members
+    let archives = candidates
         .iter()
         .filter(|host| control_plane_hosts.contains(host))
         .filter_map(|host| set.manifest.member_archive(host))
         .filter(|one| one.file(API_SERVER_MANIFEST).is_some() && one.file(&authority).is_some());
     let archives: Vec<_> = archives.collect();
     if archives.is_empty() {
-        return Ok(archives);
+        return Ok(LostHosts::default());
     }
 
     let (hosts, _) = state.split_reachable(control_plane_hosts)?;
@@ -82,23 +100,45 @@ pub(crate) fn list_lost_hosts<'a>(
     let has_api_server = machines
         .iter()
         .any(|machine| machine.component(ComponentKind::ApiServer).is_some());
-    let lost = collect_all(archives.into_iter().map(|archive| {
-        let host = state.host(&archive.node);
-        let is_empty =
-            !has_api_server && host.machine()?.component(ComponentKind::Kubelet).is_none();
-        Ok((is_empty || host.has_path(INSTALL_MARK)?).then_some(archive))
-    }))?;
-    Ok(lost.into_iter().flatten().collect())
+    let marks = archives.iter();
+    let marks = collect_all(marks.map(|archive| find_marked_set(state.host(&archive.node))))?;
+
+    let name = set.manifest.set.as_str();
+    let mut lost = LostHosts::default();
+    for (archive, mark) in archives.into_iter().zip(marks) {
+        let host = &archive.node;
+        let machine = state.host(host).machine()?;
+        let is_empty = !has_api_server && machine.component(ComponentKind::Kubelet).is_none();
+        // The mark of another set may be a leftover on a node that was finished by hand.
+        if is_empty || mark == Some(name) {
+            lost.archives.push(archive);
+        } else if let Some(other) = mark {
+            lost.notes.push(format!(
+                "{host} keeps its files: its installation was begun from another set, {other}. If it works as a node, delete {INSTALL_MARK} there"
+            ));
+        }
+    }
+
+    let systems = lost.archives.iter();
+    let systems = collect_all(systems.map(|archive| find_system(set, archive, state)))?;
+    if let Some(why) = systems.into_iter().find_map(Result::err) {
+        let hosts: Vec<_> = lost.archives.iter().map(|one| one.node.as_str()).collect();
+        lost.notes.push(format!(
+            "only etcd is restored: {why}. Afterwards, install the control plane on {} with kubespray and the keys of the set",
+            hosts.join(", ")
+        ));
+        lost.archives.clear();
+    }
+    Ok(lost)
 }
 
-/// Plans each machine of [`list_lost_hosts`]. Refuses if one of them can't get all that it needs.
-pub(super) fn plan_nodes(
+/// Plans the `archives` of [`list_lost_hosts`]. Refuses if a machine can't get all that it needs.
+pub(crate) fn plan_nodes(
     site: &ClusterSite,
     changes: &ChangesSinceSet<'_>,
-    members: &[String],
+    archives: Vec<&NodeArchive>,
     state: &ClusterState,
 ) -> PlanResult<Vec<LostNode>> {
-    let archives = list_lost_hosts(site, changes.set, members, state)?;
     let Some(first) = archives.first() else {
         return Ok(Vec::new());
     };
@@ -108,13 +148,20 @@ pub(super) fn plan_nodes(
         &["prepare", "tools", "runtime"],
     )?;
 
+    let restores_etcd = groups::is_member(site, &first.node);
     let (mut workers, _) = state.split_reachable(groups::plain_workers(site))?;
     workers.truncate(MAX_SOURCES);
     let nodes = collect_all(archives.into_iter().map(|archive| {
-        let node = plan_node(changes.set, archive, &workers, state)?;
+        let mut node = plan_node(changes.set, archive, &workers, state)?;
+        if !groups::is_member(site, &archive.node) {
+            node.paths.extend(list_client_paths(archive));
+        }
         changes.check_archive(archive, &node.paths, None)?;
         Ok(node)
     }));
+    if !restores_etcd {
+        return nodes;
+    }
     nodes.map_refusals(|why| {
         why.hint("or restore only etcd: remove these hosts from the group 'kube_control_plane' for this run, then install them with kubespray and the keys of the set")
     })
@@ -128,7 +175,7 @@ fn plan_node(
 ) -> PlanResult<LostNode> {
     let name = &archive.node;
     let host = state.host(name);
-    let system = require_system(set, archive, state)?;
+    let system = find_system(set, archive, state)?.map_err(OperationError::new)?;
     let paths: Vec<_> = system.programs.iter().map(|one| &*one.path).collect();
     let offers = workers.iter().map(|worker| {
         let checksums = state.host(worker).checksums_of_paths(&paths).attempt()?;
@@ -176,18 +223,18 @@ fn plan_node(
     })
 }
 
-/// Returns the system of the lost machine. Refuses if the set doesn't say how to make it again.
-fn require_system(
+/// Returns the system of the lost machine, or why the set can't make it again. Refuses if the
+/// archive can't be read.
+fn find_system(
     set: &BackupSet,
     archive: &NodeArchive,
     state: &ClusterState,
-) -> PlanResult<NodeSystem> {
+) -> PlanResult<Result<NodeSystem, String>> {
     let host = &archive.node;
     let name = &set.manifest.set;
     let Some(text) = state.archived_text(set, host, SYSTEM_FILE)? else {
         let why = format!("{name} doesn't record the programs of the control-plane node {host}");
-        let advice = suggest_command("find a newer set", "kopsrun backup list");
-        return Err(OperationError::new(why).hint(advice).into());
+        return Ok(Err(why));
     };
 
     let system = NodeSystem::parse(text);
@@ -198,20 +245,19 @@ fn require_system(
             .iter()
             .any(|one| name_program(one) == program);
         if !has_program || archive.file(&format!("{UNIT_DIRECTORY}/{unit}")).is_none() {
-            return Err(OperationError::new(format!(
+            return Ok(Err(format!(
                 "{host} can't be installed from {name}: it had no {program} as kubespray installs it, without a package"
-            ))
-            .into());
+            )));
         }
     }
-    Ok(system)
+    Ok(Ok(system))
 }
 
 fn name_program(program: &NodeProgram) -> &str {
     program.path.rsplit('/').next().unwrap_or_default()
 }
 
-/// Returns the programs that `host` lacks, by a worker that has them with the checksum of the set.
+/// Returns the programs that `host` lacks, by the workers that report the checksum of the set.
 /// A program that no worker has is refused if it is needed, and is otherwise named in `notes`.
 fn assign_programs(
     host: &str,
@@ -219,8 +265,8 @@ fn assign_programs(
     present: &FileChecksums,
     offers: &[(&str, &FileChecksums)],
     notes: &mut Vec<String>,
-) -> Result<BTreeMap<String, Vec<NodeProgram>>, OperationError> {
-    let mut assigned = BTreeMap::<String, Vec<NodeProgram>>::new();
+) -> Result<ProgramSources, OperationError> {
+    let mut assigned = ProgramSources::new();
     let mut needed = Vec::new();
     let mut omitted = Vec::new();
     for program in &system.programs {
@@ -228,9 +274,10 @@ fn assign_programs(
         if is_in(present) {
             continue;
         }
-        if let Some(offer) = offers.iter().find(|offer| is_in(offer.1)) {
-            let of_worker = assigned.entry(offer.0.to_owned()).or_default();
-            of_worker.push(program.clone());
+        let matching = offers.iter().filter(|offer| is_in(offer.1));
+        let workers: Vec<_> = matching.map(|offer| offer.0.to_owned()).collect();
+        if !workers.is_empty() {
+            assigned.entry(workers).or_default().push(program.clone());
         } else if NEEDED_PROGRAMS.contains(&name_program(program)) {
             needed.push(format!("{} (SHA-256 {})", program.path, program.sha256));
         } else {
@@ -304,6 +351,13 @@ fn list_paths(archive: &NodeArchive) -> Vec<String> {
     paths.chain(named.map(str::to_owned)).collect()
 }
 
+/// Returns the paths of the API server's files for etcd. A member's host gets them with etcd.
+fn list_client_paths(archive: &NodeArchive) -> Vec<String> {
+    let named = archive.named_files.iter().map(|named| &*named.file);
+    let paths = named.chain([KUBESPRAY_ETCD_PKI]);
+    paths.map(str::to_owned).collect()
+}
+
 /// Returns the entry of the API endpoint, if a worker has one in `/etc/hosts`. A wrong address can't
 /// deceive the node, which checks the certificate.
 fn find_host_entries(
@@ -347,9 +401,10 @@ program /usr/local/bin/kubectl 5\nsha256 cd /usr/local/bin/kubectl";
         let empty = FileChecksums::new();
         let mut notes = Vec::new();
 
-        let offers = [("node4", &bad), ("node5", &good)];
+        let offers = [("node4", &bad), ("node5", &good), ("node6", &good)];
         let assigned = assign_programs("node1", &system, &empty, &offers, &mut notes);
-        assert!(assigned.expect("a plan").keys().eq(["node5"]));
+        let sources: Vec<_> = assigned.expect("a plan").into_keys().collect();
+        assert_eq!(sources, [["node5", "node6"]]);
         assert!(notes[0].ends_with("/usr/local/bin/kubectl"), "{notes:?}");
 
         let assigned = assign_programs("node1", &system, &empty, &offers[..1], &mut notes);
@@ -374,8 +429,28 @@ program /usr/local/bin/kubectl 5\nsha256 cd /usr/local/bin/kubectl";
         for (record, expected) in cases {
             state.plant(&key, record);
             let archive = &set.manifest.nodes[0];
-            let text = state.refusal(|state| plan_node(&set, archive, &[], state).map(drop));
+            let why = state.result(|state| Ok(find_system(&set, archive, state)?.err()));
+            let text = why.expect("a reason");
             assert!(text.contains(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_mark_counts_only_with_the_name_of_a_set() {
+        let cluster = TestCluster::new();
+        let mut state = PlantedState::new(&cluster.cx);
+        let key = ["hosts", "node1", "text_of_file", INSTALL_MARK];
+        let cases = [
+            ("cluster-1\n", Some("cluster-1")),
+            ("", None),
+            ("a; b", None),
+        ];
+
+        for (text, expected) in cases {
+            state.plant(&key, Some(text.to_owned()));
+            let found =
+                state.result(|state| Ok(find_marked_set(state.host("node1"))?.map(str::to_owned)));
+            assert_eq!(found.as_deref(), expected);
         }
     }
 }

@@ -9,6 +9,7 @@ pub(crate) mod decide;
 pub(crate) mod emptied_member;
 pub(crate) mod facts;
 pub(crate) mod lost_nodes;
+mod new_address;
 mod plan;
 mod restore_context;
 mod restored_cluster;
@@ -16,6 +17,7 @@ mod steps;
 
 pub use facts::RestoreOverrides;
 pub(crate) use plan::raised_revision;
+pub(crate) use steps::reinstall;
 
 use crate::Operation;
 use futures::future::join_all;
@@ -255,6 +257,7 @@ mod tests {
             snapshot: Arc::new(set.open("meta.json", &site.backup_keys).expect("a file")),
             set,
             hosts: Vec::new(),
+            moved_host: None,
             control_plane_hosts: Vec::new(),
             keys: Vec::new(),
             lost_nodes: Vec::new(),

@@ -11,7 +11,7 @@ mod kubelets;
 pub(super) mod node_marks;
 mod pods;
 pub(super) mod prepare;
-mod reinstall;
+pub(crate) mod reinstall;
 mod restore;
 mod revision;
 mod start;
@@ -60,11 +60,18 @@ pub(super) fn steps(restore: &Arc<RestoreContext>) -> Vec<SharedStep> {
         all.extend(data);
     }
     all.extend(etcd);
+
+    let all = all.into_iter().map(|step| step.bind_context(restore));
+    let mut all: Vec<SharedStep> = all.collect();
     if !restore.lost_nodes.is_empty() {
-        all.push(reinstall::step());
+        let install = Arc::new(reinstall::ReinstallContext {
+            cx: restore.cx.clone(),
+            set: restore.set.clone(),
+            lost_nodes: restore.lost_nodes.clone(),
+            keeps_marks: false,
+        });
+        all.push(reinstall::step().bind_context(&install));
     }
-    all.extend(cluster);
-    all.into_iter()
-        .map(|step| step.bind_context(restore))
-        .collect()
+    all.extend(cluster.map(|step| step.bind_context(restore)));
+    all
 }
