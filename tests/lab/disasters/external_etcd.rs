@@ -169,12 +169,19 @@ fn one_command_restores_an_etcd_service_and_then_its_control_plane() {
 
 /// Gives node2 an empty successor at the address `new`. The inventory has it at `old`.
 fn replace_etcd_machine(lab: &TestLab, old: &str, new: &str) {
+    // The lab keeps a host's network for its successor, and waits for that one at its own address.
+    let own = "10.99.0.12";
+    let move_address = |from: &str, to: &str| {
+        let script = format!("ip addr del {from}/24 dev eth0; ip addr add {to}/24 dev eth0");
+        if from != to {
+            lab.sh("node2", &script);
+        }
+    };
+    move_address(old, own);
     lab.run(&["replace", "node2"]);
     lab.run(&["empty", "node2"]);
-    if new != "10.99.0.12" {
-        let script = format!("ip addr del 10.99.0.12/24 dev eth0; ip addr add {new}/24 dev eth0");
-        lab.sh("node2", &script);
-    }
+    move_address(own, new);
+
     let inventory = fs::read_to_string(lab.inventory()).expect("an inventory");
     lab.write("inventory.yml", &inventory.replace(old, new));
 }
