@@ -40,7 +40,7 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
 async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
     let remotes = restore.connect_all().await?;
     if restore.is_rollback {
-        try_join_all(remotes.iter().map(|remote| kill_api_server(remote))).await?;
+        try_join_all(remotes.iter().map(kill_api_server)).await?;
     }
     restore.run_part_everywhere("stop").await?;
 
