@@ -184,11 +184,12 @@ key_of() { # subject
   cat "$kept"
 }
 
-certificate() { # authority, its key, certificate, key, subject, names
+certificate() { # authority, its key, certificate, key, subject, names (none: only for a client)
   (umask 077 && key_of "$5" >"$4")
   openssl req -new -key "$4" -subj "$5" 2>/dev/null |
     openssl x509 -req -CA "$1" -CAkey "$2" -set_serial "0x$(openssl rand -hex 8)" -days 36500 -out "$3" -extfile <(
-      printf 'basicConstraints=CA:FALSE\nkeyUsage=digitalSignature,keyEncipherment\nextendedKeyUsage=clientAuth,serverAuth\nsubjectAltName=%s\n' "$6"
+      printf 'basicConstraints=CA:FALSE\nkeyUsage=digitalSignature,keyEncipherment\nextendedKeyUsage=clientAuth%s\n' "${6:+,serverAuth}"
+      [ -z "${6:-}" ] || echo "subjectAltName=$6"
     ) 2>/dev/null
 }
 

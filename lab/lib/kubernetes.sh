@@ -329,7 +329,7 @@ access() { # host, file, address of the API server, subject
   local host=$1 file=$2 server=$3 subject=$4 to dir
   to=$(host_dir "$host")/root$CONF/$file
   dir=$(mktemp -d)
-  certificate "$STATE/pki/kubernetes/ca.crt" "$STATE/pki/kubernetes/ca.key" "$dir/crt" "$dir/key" "$subject" DNS:localhost
+  certificate "$STATE/pki/kubernetes/ca.crt" "$STATE/pki/kubernetes/ca.key" "$dir/crt" "$dir/key" "$subject"
   (umask 077 && cat >"$to") <<TEXT
 apiVersion: v1
 kind: Config
