@@ -34,6 +34,10 @@ impl ChaosCluster {
         let is_commit = words.contains(&"--commit") && self.has_rotation();
         let outcome = self.run_kopsrun(words, kill_at_step)?;
         if outcome.code != 0 {
+            // Without these changes, the older set at the end of a history would prove nothing.
+            let is_needed = matches!(words, ["certs", "rotate"] | ["add-node", _]);
+            let has_excuse = self.has_random_start || self.is_down || !self.faults.is_empty();
+            assert!(has_excuse || !is_needed, "{words:?}: {outcome:?}");
             return Some(outcome);
         }
 

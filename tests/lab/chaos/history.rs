@@ -123,6 +123,10 @@ pub fn find_layout(seed: u64) -> ChaosLayout {
     find_kind(seed).layout
 }
 
+pub fn has_random_start(seed: u64) -> bool {
+    find_kind(seed).has_random_start
+}
+
 /// Picks by a hash, so that a seed means the same with every version of every library.
 pub fn pick_one(seed: u64, purpose: &str, choices: &[&'static str]) -> &'static str {
     let hash = Sha256::digest(format!("{seed} {purpose}").as_bytes());

@@ -41,6 +41,8 @@ const FILL_DISK: &str = "d=/etc/kubernetes; mountpoint -q $d && exit; cp -a $d /
 struct ChaosCluster {
     cluster: KubeCluster,
     layout: ChaosLayout,
+    /// True if random faults and commands come first. They give good reasons to refuse.
+    has_random_start: bool,
     /// The inventory's groups, as they are now.
     control_planes: Vec<&'static str>,
     workers: Vec<&'static str>,
@@ -105,6 +107,7 @@ impl ChaosCluster {
             writer: Some(ObjectWriter::start(&cluster)),
             cluster,
             layout,
+            has_random_start: history::has_random_start(seed),
             control_planes,
             workers,
             faults: BTreeMap::new(),
