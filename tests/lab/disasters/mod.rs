@@ -329,4 +329,11 @@ fn the_only_member_starts_again_without_its_data() {
     ran.says(0, &["was interrupted", "nothing is left to recover"]);
     assert_eq!(list_uids(), before);
     ClusterCheck::of(lab, &["node1"], &["node1", "node4"]).assert_healthy("an empty start");
+
+    // A restored member tries to join instead, and leaves an empty database without a log.
+    lab.sh("node1", "pkill -KILL -x etcd; rm -rf /var/lib/etcd/member");
+    lab.patiently(&["sh", "node1", "test", "-s", "/var/lib/etcd/member/snap/db"]);
+    let ran = lab.kopsrun(&recover);
+    ran.says(0, &["nothing is left to recover"]);
+    assert_eq!(list_uids(), before);
 }

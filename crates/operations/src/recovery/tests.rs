@@ -142,6 +142,26 @@ fn a_newer_backup_replaces_only_disks_of_its_own_etcd_cluster() {
     assert!(text.contains(expected), "{text}");
 }
 
+#[test]
+fn only_an_empty_database_without_a_log_holds_no_data() {
+    let cluster = TestCluster::new();
+    let (host, _) = load_member("node1");
+    let log = vec![host.service.wal_dir()];
+    let paths = format!("{log:?}");
+    let is_empty = |missing: &[String], revision: Option<i64>| {
+        let mut state = PlantedState::new(&cluster.cx);
+        let key = ["hosts", "node1", "missing_paths", paths.as_str()];
+        state.plant(&key, missing.to_vec());
+        plant_database(&mut state, &host, revision);
+        state.result(|state| make_facts(&cluster, state).is_left_by_failed_join(&host))
+    };
+
+    assert!(is_empty(&log, Some(0)));
+    assert!(!is_empty(&log, Some(2)), "a database with data");
+    assert!(!is_empty(&log, None), "a damaged database");
+    assert!(!is_empty(&[], Some(0)), "a log that can't be read");
+}
+
 const CONTROL_PLANE: [&str; 3] = ["node1", "node2", "node3"];
 
 /// Returns a set of a kubeadm cluster that was taken at this second.

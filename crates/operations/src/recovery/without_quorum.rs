@@ -5,8 +5,9 @@ use super::{DisasterFacts, RecoveryAction, describe_source};
 use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::etcd::quorum::quorum;
 use kopsrun_facts::etcd::inspect_member_machine::DataDirState;
+use kopsrun_facts::etcd::member_host::RestoreHost;
 use kopsrun_facts::etcd::stored_data::KnownMembers;
-use kopsrun_state::{PlanResult, collect_all};
+use kopsrun_state::{PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::hint::suggest_command;
 
@@ -144,7 +145,12 @@ impl DisasterFacts<'_> {
 
         for host in self.hosts {
             let member = self.state.host(host).member_host(self.site.etcd_cluster)?;
-            let why = match member.and_then(|member| member.data) {
+            let Some(member) = member else { continue };
+            let why = match member.data {
+                Some(DataDirState::Unreadable) if self.is_left_by_failed_join(&member)? => {
+                    notes.push(format!("{host} has only an empty etcd database"));
+                    continue;
+                }
                 Some(DataDirState::Unreadable) => "its write-ahead log can't be read",
                 Some(DataDirState::Of(identity))
                     if format!("{:x}", identity.cluster) != set.cluster_id =>
@@ -169,5 +175,19 @@ impl DisasterFacts<'_> {
 
         notes.push(describe_source(set));
         Ok(Some(name.clone()))
+    }
+
+    /// Returns true if the member is known to have no log and a database that was never written to.
+    /// etcd leaves that behind when it starts without data and finds no cluster to join.
+    pub(super) fn is_left_by_failed_join(&self, member: &RestoreHost) -> PlanResult<bool> {
+        let host = self.state.host(&member.name);
+        if host.has_path(&member.service.wal_dir()).attempt()? != Ok(false) {
+            return Ok(false);
+        }
+
+        let Ok(Ok(stored)) = host.stored_database(member).attempt()? else {
+            return Ok(false);
+        };
+        Ok(stored.revision <= 1 && stored.applied.unwrap_or(0) == 0)
     }
 }
