@@ -8,6 +8,7 @@ use kopsrun_cluster::kube::{
     KubeClient, KubeError, Node, Pod, controller, is_ready, node_of, pod_is_ready,
 };
 use kopsrun_step_engine::OperationError;
+use kopsrun_step_engine::wording::list_some;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,7 +58,14 @@ impl ReplicaCount {
 /// The pod counts of workloads, by [`workload_name`]. The pods themselves are counted, because a
 /// workload's status is not updated while no controller manager is running.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WorkloadSet(BTreeMap<String, ReplicaCount>);
+#[serde(transparent)]
+pub struct WorkloadSet {
+    counts: BTreeMap<String, ReplicaCount>,
+    /// The pods without a controller that are not Ready, by [`pod_label`]. They belong to no
+    /// workload, so nothing waits for them.
+    #[serde(skip)]
+    unready_unmanaged: BTreeSet<String>,
+}
 
 impl WorkloadSet {
     /// Reads all workloads in the namespaces of those in `only`, or in the whole cluster if `None`.
@@ -76,7 +84,12 @@ impl WorkloadSet {
             .collect();
         let sets = stream::iter(reads).buffer_unordered(NAMESPACES_AT_ONCE);
         let sets: Vec<Self> = sets.try_collect().await?;
-        Ok(Self(sets.into_iter().flat_map(|set| set.0).collect()))
+        let mut all = Self::default();
+        for set in sets {
+            all.counts.extend(set.counts);
+            all.unready_unmanaged.extend(set.unready_unmanaged);
+        }
+        Ok(all)
     }
 
     /// Reads all workloads of a cluster whose data comes from a backup of the time `taken`. That
@@ -130,14 +143,19 @@ impl WorkloadSet {
         if has_finished(pod) || is_terminating(pod) {
             return;
         }
+        let is_current = since.is_none_or(|time| has_started_after(pod, time));
         let Some(name) = workload_name(pod) else {
+            let has_ready_node = node_of(pod).is_some_and(|name| ready_nodes.contains(name));
+            let is_running = has_ready_node && pod_is_ready(pod) && is_current;
+            if controller(pod).is_none() && !is_running {
+                self.unready_unmanaged.insert(pod_label(pod));
+            }
             return;
         };
 
-        let count = self.0.entry(name).or_default();
+        let count = self.counts.entry(name).or_default();
         count.desired += 1;
         count.unschedulable += u64::from(is_unschedulable(pod));
-        let is_current = since.is_none_or(|time| has_started_after(pod, time));
         // The pods of a failed node may still be reported as Ready for minutes.
         match node_of(pod).filter(|name| !ready_nodes.contains(name)) {
             Some(name) => {
@@ -153,15 +171,15 @@ impl WorkloadSet {
     /// `desired`, such as an operator's, keeps the number of its pods as the desired number.
     fn set_desired(&mut self, desired: impl IntoIterator<Item = (String, u64)>) {
         for (name, desired) in desired {
-            self.0.entry(name).or_default().desired = desired;
+            self.counts.entry(name).or_default().desired = desired;
         }
     }
 
     /// Returns a message for each workload that has lost Ready pods since `before`, by name. A
     /// workload that was scaled down or deleted doesn't count.
     pub fn find_regressions(&self, before: &Self) -> BTreeMap<String, String> {
-        let worse = self.0.iter().filter_map(|(name, now)| {
-            let then = before.0.get(name)?;
+        let worse = self.counts.iter().filter_map(|(name, now)| {
+            let then = before.counts.get(name)?;
             (now.ready < then.ready && now.count_missing() > then.count_missing())
                 .then(|| (name.clone(), now.describe(name, Some(then.ready))))
         });
@@ -170,7 +188,10 @@ impl WorkloadSet {
 
     /// Returns a message for each workload that has fewer Ready pods than desired, by name.
     pub fn find_short(&self) -> BTreeMap<String, String> {
-        let short = self.0.iter().filter(|(_, now)| now.count_missing() > 0);
+        let short = self
+            .counts
+            .iter()
+            .filter(|(_, now)| now.count_missing() > 0);
         short
             .map(|(name, now)| (name.clone(), now.describe(name, None)))
             .collect()
@@ -192,20 +213,32 @@ impl WorkloadSet {
     }
 
     fn list_names(&self, is_wanted: impl Fn(&ReplicaCount) -> bool) -> Vec<&str> {
-        let wanted = self.0.iter().filter(|(_, count)| is_wanted(count));
+        let wanted = self.counts.iter().filter(|(_, count)| is_wanted(count));
         wanted.map(|(name, _)| name.as_str()).collect()
     }
 
     pub fn count_ready_pods(&self) -> u64 {
-        self.0.values().map(|count| count.ready).sum()
+        self.counts.values().map(|count| count.ready).sum()
     }
 
-    pub fn count_missing_pods(&self) -> u64 {
-        self.0.values().map(ReplicaCount::count_missing).sum()
+    fn count_missing_pods(&self) -> u64 {
+        self.counts.values().map(ReplicaCount::count_missing).sum()
+    }
+
+    /// Counts the pods that are not Ready, for a run's last line, and names the unmanaged ones
+    /// among them. Returns `None` if all are Ready.
+    pub fn describe_unready_pods(&self) -> Option<String> {
+        let unmanaged = &self.unready_unmanaged;
+        let count = self.count_missing_pods() + unmanaged.len() as u64;
+        if unmanaged.is_empty() {
+            return (count > 0).then(|| format!("{count} NOT Ready"));
+        }
+        let names = list_some(unmanaged);
+        Some(format!("{count} NOT Ready (unmanaged: {names})"))
     }
 
     pub fn forget(&mut self, names: &[String]) {
-        self.0.retain(|name, _| !names.contains(name));
+        self.counts.retain(|name, _| !names.contains(name));
     }
 
     /// Raises this baseline to the `earlier` one of an interrupted run, so that pods lost in that
@@ -213,10 +246,10 @@ impl WorkloadSet {
     /// count.
     pub fn keep_better(&mut self, earlier: &Self) {
         for name in self.find_regressions(earlier).into_keys() {
-            let now = &self.0[&name];
-            let mut then = earlier.0[&name].clone();
+            let now = &self.counts[&name];
+            let mut then = earlier.counts[&name].clone();
             then.ready = then.ready.saturating_sub(now.on_dead_nodes).max(now.ready);
-            self.0.insert(name, then);
+            self.counts.insert(name, then);
         }
     }
 }
@@ -456,6 +489,16 @@ mod tests {
         assert_eq!(set.count_ready_pods(), 1);
         assert_eq!(set.count_missing_pods(), 3);
         assert_eq!(set.list_starting()[0], "DaemonSet shop/agent");
+    }
+
+    #[test]
+    fn an_unmanaged_pod_is_counted_and_named_but_not_waited_for() {
+        let mut pod = make_pod("bare", "gone", json!({}));
+        pod.metadata.owner_references = None;
+        let expected = format!("1 NOT Ready (unmanaged: {})", pod_label(&pod));
+        let set = WorkloadSet::count_pods(&[pod], &BTreeMap::new(), &[]);
+        assert_eq!(set.describe_unready_pods(), Some(expected));
+        assert!(set.list_starting().is_empty());
     }
 
     #[test]

@@ -58,9 +58,9 @@ async fn run(rebuild_context: &RebuildContext) -> Result<String, OperationError>
     }
 
     let ready = describe_ready(&workloads);
-    let summary = match workloads.count_missing_pods() {
-        0 => ready,
-        others => format!("{ready}, {others} NOT Ready"),
+    let summary = match workloads.describe_unready_pods() {
+        None => ready,
+        Some(others) => format!("{ready}, {others}"),
     };
     Ok(rebuild_context.workloads.get_or_init(|| summary).clone())
 }

@@ -105,9 +105,8 @@ async fn read_health(
         count_of(nodes.len(), "node"),
         count_of(workloads.count_ready_pods(), "pod")
     );
-    let missing = workloads.count_missing_pods();
-    if missing > 0 {
-        summary = format!("{summary}, {missing} NOT Ready");
+    if let Some(others) = workloads.describe_unready_pods() {
+        summary = format!("{summary}, {others}");
     }
 
     let short = shorten_list(workloads.find_short().into_values().collect());
