@@ -19,6 +19,7 @@ const NODE_CHANGES: [&str; 3] = [NODE_JOINS[0], NODE_JOINS[1], "remove-node"];
 const ROTATIONS: [&str; 2] = [ROTATE_CERTS, ROTATE_SECRETS];
 pub const ROTATE_CERTS: &str = "certs rotate";
 pub const ROTATE_SECRETS: &str = "secrets rotate";
+pub const RESTORE_ETCD: &str = "restore etcd";
 
 /// Returns true if `run` is done or closed, so that none of its work is left to finish.
 pub fn is_over(site: &ClusterSite, run: &RunSummary) -> bool {
@@ -39,6 +40,8 @@ pub fn refuse_closed(run: &RecordedRun) -> Result<(), OperationError> {
         "this run has done all its steps: there is nothing to resume".to_owned()
     } else if is_rotation(run.meta()) {
         format!("another run has finished this rotation or rolled it back: {by}")
+    } else if run.meta().command == RESTORE_ETCD {
+        format!("another run has restored this backup set since this one stopped: {by}")
     } else {
         let nodes = crate::wording::list_some(list_nodes(run.meta(), &["node", "nodes"]));
         format!("another run has replaced, added or removed {nodes} since this one stopped: {by}")
@@ -65,8 +68,15 @@ fn is_rotation(meta: &RunMeta) -> bool {
 }
 
 /// Returns true if `later` has added, replaced or removed all nodes that `earlier` was about, or
-/// has finished its rotation.
+/// has finished its rotation or its restore.
 fn has_overtaken(later: &RunMeta, earlier: &RunMeta) -> bool {
+    if later.command == RESTORE_ETCD {
+        // The other options only permit the restore. A child run is resumed with its parent.
+        return earlier.command == RESTORE_ETCD
+            && earlier.parent.is_none()
+            && earlier.id != later.id
+            && later.options["set"] == earlier.options["set"];
+    }
     if is_rotation(later) {
         // A child run is resumed with its parent, which decides again whether to rotate.
         let is_same_kind = later.command == earlier.command && earlier.parent.is_none();
@@ -92,6 +102,8 @@ pub fn close_earlier_runs(cx: &RunContext, end: RunEnd) -> std::io::Result<()> {
         &ROTATIONS
     } else if NODE_CHANGES.contains(&meta.command.as_str()) {
         &NODE_CHANGES
+    } else if meta.command == RESTORE_ETCD && end == RunEnd::Done {
+        &[RESTORE_ETCD]
     } else {
         return Ok(());
     };

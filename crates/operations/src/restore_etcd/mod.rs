@@ -37,7 +37,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The name of this command in run records.
-pub const COMMAND: &str = "restore etcd";
+pub const COMMAND: &str = kopsrun_step_engine::overtaken::RESTORE_ETCD;
 /// The file in the run record that holds the decisions of the restore.
 pub(crate) const INTENT: &str = "intent.json";
 
