@@ -6,6 +6,7 @@ use super::emptied_member::{find_emptied_revision, is_emptied_disk};
 use super::facts::{RestoreFacts, RestoreIntent};
 use super::new_address::list_silent_urls;
 use super::restore_context::RestoreContext;
+use super::steps::node_marks::NewestNodes;
 use super::{COMMAND, INTENT, RestoreEtcdOptions, RestoreFindings, lost_nodes, plan, steps};
 use kopsrun_backup::manifest::SnapshotManifest;
 use kopsrun_backup::{BackupSet, ClusterFingerprint, KnownCluster};
@@ -60,7 +61,8 @@ pub(super) fn decide(
     let is_live = facts.quorum.is_some() && !plan.running && facts.emptied_revision.is_none();
     let newest_nodes = steps::node_marks::find_newest_nodes(set, is_live, state)?;
     let loss_notes = if plan.running {
-        Ok(Vec::new())
+        let resets = newest_nodes.iter().map(NewestNodes::describe_reset);
+        Ok(resets.collect::<Vec<String>>())
     } else {
         let mut latest = input.find_latest_data(&facts)?;
         let newest = newest_nodes.as_ref();

@@ -2,8 +2,10 @@
 //! the set's copies would give old settings to the next node that joins or is upgraded.
 
 use crate::configure::config_maps::{NAMESPACE, edit_in};
+use crate::restore_etcd::restore_context::RestoreContext;
 use kopsrun_cluster::kube::{ConfigMap, KubeClient};
 use kopsrun_facts::settings;
+use kopsrun_journal::MessageLevel;
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::OperationError;
 
@@ -28,20 +30,52 @@ pub(super) fn read_live_maps(state: &ClusterState) -> PlanResult<Option<Vec<Conf
 }
 
 /// Gives the restored ConfigMaps the kept content of `newest`. It writes only those that differ.
+/// A resumed restore leaves alone those that were edited in the restored cluster.
 pub(super) async fn write_newest_maps(
+    restore: &RestoreContext,
     kube: &KubeClient,
     newest: &[ConfigMap],
 ) -> Result<(), OperationError> {
     for wanted in newest {
         let namespace = wanted.metadata.namespace.as_deref().unwrap_or_default();
         let name = wanted.metadata.name.as_deref().unwrap_or_default();
+        let mut outcome = None;
         let copy = |map: &mut ConfigMap| {
-            copy_kept_content(wanted, map);
+            let mut updated = map.clone();
+            copy_kept_content(wanted, &mut updated);
+            if updated == *map {
+                return Ok(());
+            }
+
+            if restore.running && is_edited_since(map, restore.intent.revision) {
+                outcome = Some(
+                    "was edited since the restore, so it stays. It may lack changes made between the backup and the restore",
+                );
+            } else {
+                *map = updated;
+                outcome = Some("is set to what it was before the restore");
+            }
             Ok(())
         };
         edit_in(kube, namespace, name, copy).await?;
+
+        if let Some(outcome) = outcome
+            && restore.running
+        {
+            let text = format!("the ConfigMap {name} {outcome}");
+            restore.note(MessageLevel::Warning, text);
+        }
     }
     Ok(())
+}
+
+/// Returns true if somebody wrote `map` after the restored cluster began at `revision`. A write to
+/// cluster-info proves nothing, because a controller signs it.
+fn is_edited_since(map: &ConfigMap, revision: i64) -> bool {
+    let version = map.metadata.resource_version.as_deref();
+    let written = version.and_then(|version| version.parse::<i64>().ok());
+    map.metadata.namespace.as_deref() == Some(NAMESPACE)
+        && written.is_some_and(|written| written > revision)
 }
 
 fn copy_kept_content(newest: &ConfigMap, restored: &mut ConfigMap) {
@@ -65,6 +99,17 @@ fn copy_kept_content(newest: &ConfigMap, restored: &mut ConfigMap) {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn only_a_write_after_the_restore_is_an_edit() {
+        let make = |namespace: &str, version: &str| -> ConfigMap {
+            let map = json!({ "metadata": { "namespace": namespace, "resourceVersion": version } });
+            serde_json::from_value(map).expect("a ConfigMap")
+        };
+        assert!(is_edited_since(&make(NAMESPACE, "1001"), 1000));
+        assert!(!is_edited_since(&make(NAMESPACE, "7"), 1000));
+        assert!(!is_edited_since(&make("kube-public", "1001"), 1000));
+    }
 
     #[test]
     fn kube_proxy_keeps_only_its_endpoint() {

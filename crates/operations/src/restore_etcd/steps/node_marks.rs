@@ -45,6 +45,21 @@ pub(crate) struct NewestNodes {
     pub(crate) config_maps: Option<Vec<ConfigMap>>,
 }
 
+impl NewestNodes {
+    /// Returns the note for a resumed restore, whose cluster may have been changed by hand since.
+    pub(crate) fn describe_reset(&self) -> String {
+        let time = self.read_at.strftime("%Y-%m-%d %H:%M:%S UTC");
+        let maps = if self.config_maps.is_some() {
+            ". So is cluster-info. So are kubeadm-config, kubelet-config and kube-proxy's endpoint, unless they were edited since the restore"
+        } else {
+            ""
+        };
+        format!(
+            "the roles, taints and cordons of the nodes are set to what they were at {time}, which undoes later changes{maps}"
+        )
+    }
+}
+
 /// Returns the live nodes if `is_live` is true and Kubernetes answers, or else those that an
 /// unfinished attempt has recorded. Returns `None` if no nodes newer than the set are known.
 pub(crate) fn find_newest_nodes(
@@ -140,7 +155,8 @@ pub(super) async fn set_marks(
         copy_roles(restore, kube, &nodes, &hosts).await?;
     }
 
-    write_newest_maps(kube, newest.config_maps.as_deref().unwrap_or_default()).await?;
+    let maps = newest.config_maps.as_deref().unwrap_or_default();
+    write_newest_maps(restore, kube, maps).await?;
     run.write_file(INTENT, b"null").map_err(|error| {
         OperationError::new(format!("{INTENT} of this run can't be written: {error}"))
     })
@@ -178,7 +194,7 @@ async fn set_newest_marks(
     let updates = newest.nodes.iter().map(|wanted| {
         let present = by_name.get(node::name(wanted)).copied();
         let kept = KeptMarks::choose(site, &newest.nodes, wanted, present);
-        update_node(kube, wanted, present, kept)
+        update_node(restore, kube, wanted, present, kept)
     });
     let updates = join_hosts(updates.collect()).await;
 
@@ -361,6 +377,7 @@ async fn create_node(kube: &KubeClient, name: &str, body: &Json) -> Result<Node,
 
 /// Gives a node the marks of `wanted`. `present` is `None` if the restored cluster lacks the node.
 async fn update_node(
+    restore: &RestoreContext,
     kube: &KubeClient,
     wanted: &Node,
     present: Option<&Node>,
@@ -398,7 +415,41 @@ async fn update_node(
     if cordon.is_none() && old_cordon.is_some() {
         kube.uncordon(name).await?;
     }
+
+    // The cluster of a resumed restore has served, so these may have been somebody's changes.
+    let changes = list_changes(&present, wanted, kept);
+    if restore.running && !changes.is_empty() {
+        let text = format!(
+            "{name} is set as before the restore: {}",
+            changes.join(", ")
+        );
+        restore.note(MessageLevel::Warning, text);
+    }
     Ok(())
+}
+
+/// Names what [`update_node`] changes on `present`.
+fn list_changes(present: &Node, wanted: &Node, kept: KeptMarks) -> Vec<String> {
+    let old = kube::taints(present);
+    let new = merge_taints(&old, wanted, kept);
+    let mut changes = Vec::new();
+    for taint in old.iter().filter(|taint| !new.contains(taint)) {
+        changes.push(format!("taint {} removed", taint.key));
+    }
+    for taint in new.iter().filter(|taint| !old.contains(taint)) {
+        changes.push(format!("taint {} added", taint.key));
+    }
+    for (key, value) in compare_labels(present, wanted, kept) {
+        let verb = if value.is_some() { "set" } else { "removed" };
+        changes.push(format!("label {key} {verb}"));
+    }
+
+    match (cordoned_by(present), cordoned_by(wanted)) {
+        (None, Some(_)) => changes.push("cordoned".to_owned()),
+        (Some(_), None) => changes.push("uncordoned".to_owned()),
+        _ => {}
+    }
+    changes
 }
 
 /// Gives a control-plane host whose Node the set lacks the role and the taint of its peers.
