@@ -115,7 +115,7 @@ pub(crate) async fn takes_over(
     let is_empty = is_empty.await?;
     if is_empty {
         let text = format!(
-            "{new} is the only control-plane node, and its machine is empty: `recover` takes over, runs no hooks, and accepts a backup of any age"
+            "{new} is the only control-plane node, and its machine is empty or partly rebuilt: `recover` takes over, runs no hooks, and accepts a backup of any age"
         );
         cx.inform(None, text);
         if let Some(text) = describe_unused_options(replacement) {

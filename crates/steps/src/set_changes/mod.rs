@@ -245,7 +245,7 @@ impl ChangesSinceSet<'_> {
             _ => {}
         }
         if latest.keeps_config_maps {
-            let note = "not set back: the ConfigMaps kubeadm-config, kubelet-config and cluster-info, and kube-proxy's API endpoint";
+            let note = "not set back: the ConfigMaps kubeadm-config, kubelet-config and cluster-info, and kube-proxy's API endpoint (its other settings go back)";
             notes.push(note.to_owned());
         }
 

@@ -175,7 +175,7 @@ async fn check_upload(creation: &CreateContext) -> Result<StepCheck, OperationEr
     let state = creation.read_state(creation.init_node()).await?;
     Ok(StepCheck::done_if(
         state.stage("uploaded").is_some(),
-        "they name the new endpoint",
+        "they have been written",
     ))
 }
 
