@@ -162,7 +162,7 @@ impl<'a> ClusterHost<'a> {
         self,
         member: &RestoreHost,
     ) -> PlanResult<&'a Result<StoredDatabase, String>> {
-        // A test may plant the database beside a recording.
+        // A recording would give a vaguer reason. Only a test has a database beside a recording.
         let whole_key = ["hosts", self.name, "stored_database", &member.data_dir];
         if self.state.is_recorded() && !self.state.has_fact(&whole_key) {
             return Err(describe_omitted_database(self.name).into());

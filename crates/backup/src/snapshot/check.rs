@@ -93,6 +93,13 @@ pub struct StoredDatabase {
     pub removed: Vec<u64>,
 }
 
+impl StoredDatabase {
+    /// Returns true if the database is as etcd has created it: no entry was ever applied to it.
+    pub fn is_new(&self) -> bool {
+        self.revision <= 1 && self.applied.unwrap_or(0) == 0
+    }
+}
+
 /// Reads a copy of `member/snap/db`, which has no checksum.
 ///
 /// # Errors

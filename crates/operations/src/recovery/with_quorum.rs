@@ -2,6 +2,7 @@
 //! which alarms are cleared.
 
 use super::{DisasterFacts, RecoveryAction, RecoveryPlan};
+use kopsrun_backup::snapshot::StoredDatabase;
 use kopsrun_cluster::ClusterView;
 use kopsrun_cluster::etcd::wal::WalIdentity;
 use kopsrun_facts::etcd::member_host::RestoreHost;
@@ -286,7 +287,7 @@ impl DisasterFacts<'_> {
             return Ok(false);
         };
         let stored = self.state.host(name).stored_database(host)?.as_ref();
-        Ok(stored.is_ok_and(|stored| stored.revision <= 1 && stored.applied.unwrap_or(0) == 0))
+        Ok(stored.is_ok_and(StoredDatabase::is_new))
     }
 
     /// Returns true if an API server has an outdated list for events. If the etcd for events can't

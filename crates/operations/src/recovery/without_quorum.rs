@@ -188,6 +188,6 @@ impl DisasterFacts<'_> {
         let Ok(Ok(stored)) = host.stored_database(member).attempt()? else {
             return Ok(false);
         };
-        Ok(stored.revision <= 1 && stored.applied.unwrap_or(0) == 0)
+        Ok(stored.is_new())
     }
 }
