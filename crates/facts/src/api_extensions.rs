@@ -9,11 +9,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The resources that configure admission webhooks.
-pub const WEBHOOK_RESOURCES: [&str; 2] = [
-    "mutatingwebhookconfigurations",
-    "validatingwebhookconfigurations",
+/// Each kind of admission webhook, with the resource that configures it.
+const WEBHOOK_KINDS: [(&str, &str); 2] = [
+    ("mutating", "mutatingwebhookconfigurations"),
+    ("validating", "validatingwebhookconfigurations"),
 ];
+/// The resources that configure admission webhooks.
+pub const WEBHOOK_RESOURCES: [&str; 2] = [WEBHOOK_KINDS[0].1, WEBHOOK_KINDS[1].1];
 /// The API path below which [`WEBHOOK_RESOURCES`] are.
 pub const WEBHOOK_API: &str = "/apis/admissionregistration.k8s.io/v1";
 
@@ -42,8 +44,7 @@ pub async fn list_webhook_services(
     kube: &KubeClient,
 ) -> Result<Vec<WebhookService>, OperationError> {
     let mut found = Vec::new();
-    for resource in WEBHOOK_RESOURCES {
-        let kind = resource.trim_end_matches("webhookconfigurations");
+    for (kind, resource) in WEBHOOK_KINDS {
         let path = format!("{WEBHOOK_API}/{resource}");
         let configurations = kube.objects(&path).await?.use_for_display();
         for configuration in configurations.unwrap_or_default() {
