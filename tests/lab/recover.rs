@@ -98,7 +98,8 @@ fn the_newer_of_survivor_and_backup_is_taken() {
         "--accept-new-host-key=node2",
         "--accept-new-host-key=node3",
     ]);
-    plan.says(0, &["LOST", "the disk of node1"]);
+    // The first restore has raised the revision, so it no longer counts the writes since the set.
+    plan.says(0, &["LOST", "how much was written", "has newer data"]);
     members_are_counted_in_the_data(&lab);
     lab.follow_hint(&plan, "recover").says(
         0,
