@@ -3,8 +3,7 @@
 
 use crate::Operation;
 use crate::rebuild::external_etcd::check_living_etcd;
-use crate::renew_certs::lock_if_serving;
-use crate::restore_etcd::lost_nodes::{INSTALL_MARK, list_lost_hosts, plan_nodes};
+use crate::restore_etcd::lost_nodes::{list_lost_hosts, plan_nodes};
 use crate::restore_etcd::reinstall::{self, ReinstallContext};
 use kopsrun_facts::etcd::separate_control_planes;
 use kopsrun_state::{ClusterState, PlanResult};
@@ -13,7 +12,7 @@ use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::wording::count_of;
 use kopsrun_step_engine::{OperationError, OperationPlan, PlanPart, RunContext, StepsEnd, groups};
 use kopsrun_steps::set_changes::compare_set;
-use kopsrun_steps::supervise;
+use kopsrun_steps::{lock_if_serving, supervise};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 

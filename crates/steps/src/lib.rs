@@ -39,7 +39,8 @@ pub mod taints;
 pub mod trial;
 pub mod update_apiservers;
 
-use kopsrun_facts::etcd::status::open;
+use kopsrun_facts::connections::RunConnections;
+use kopsrun_facts::etcd::status::{after_election, open};
 use kopsrun_journal::EventSink;
 use kopsrun_step_engine::RunContext;
 use kopsrun_step_engine::report::OperationStop;
@@ -65,6 +66,19 @@ pub async fn lock_cluster(cx: &RunContext) -> Result<(), OperationStop> {
     match open(&cx.site).await {
         Ok((etcd, _)) => drop(cx.lock_etcd(&Arc::new(etcd)).await?),
         Err(why) => cx.warn(None, format!("the cluster lock can't be taken, so don't run kopsrun from another controller until this run ends: {}", why.message)),
+    }
+    Ok(())
+}
+
+/// Takes the cluster lock if etcd has a quorum. Otherwise the caller's plan must refuse, or mend
+/// what keeps etcd down.
+pub async fn lock_if_serving(cx: &RunContext) -> Result<(), OperationStop> {
+    if let Ok(etcd) = cx.etcd().await
+        && let Ok(view) = after_election(etcd).await
+        && !view.stale
+        && view.voters().has_quorum()
+    {
+        cx.lock_etcd(etcd).await?;
     }
     Ok(())
 }

@@ -3,7 +3,6 @@
 
 use super::configuration::RecordedCluster;
 use super::set_contents::SetContents;
-use crate::renew_certs::lock_if_serving;
 use kopsrun_backup::BackupSet;
 use kopsrun_backup::manifest::SetManifest;
 use kopsrun_cluster::{ClusterView, ReleaseVersion};
@@ -17,6 +16,7 @@ use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
 use kopsrun_step_engine::report::OperationStop;
 use kopsrun_step_engine::{OperationError, RunContext, groups};
+use kopsrun_steps::lock_if_serving;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 

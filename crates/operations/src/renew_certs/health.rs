@@ -5,12 +5,10 @@ use super::facts::RenewTarget;
 use futures::future::join_all;
 use kopsrun_cluster::etcd::quorum::{VoterCount, quorum};
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
-use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::etcd::{detect_quorum, status};
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::suggest_command;
-use kopsrun_step_engine::report::OperationStop;
 use kopsrun_step_engine::{OperationError, RunContext};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -77,7 +75,7 @@ impl HealthBefore {
         })
     }
 
-    /// Takes the cluster lock if etcd serves, and got its quorum only after [`lock_if_serving`].
+    /// Takes the cluster lock if etcd serves, and got its quorum only after `lock_if_serving`.
     pub(super) async fn require_lock(&self, cx: &RunContext) -> Result<(), OperationError> {
         if matches!(self, Self::Known { .. }) && !cx.has_cluster_lock().await {
             let (etcd, _) = status::open(&cx.site).await?;
@@ -149,19 +147,6 @@ impl HealthBefore {
             voters.healthy, voters.total
         ))
     }
-}
-
-/// Takes the cluster lock if etcd has a quorum. Otherwise the plan refuses, or it renews the expired
-/// certificates that keep etcd down.
-pub(crate) async fn lock_if_serving(cx: &RunContext) -> Result<(), OperationStop> {
-    if let Ok(etcd) = cx.etcd().await
-        && let Ok(view) = status::after_election(etcd).await
-        && !view.stale
-        && view.voters().has_quorum()
-    {
-        cx.lock_etcd(etcd).await?;
-    }
-    Ok(())
 }
 
 /// Waits for an etcd that was down to come back with its new certificates. Returns the count of its

@@ -19,14 +19,13 @@ pub(crate) mod subjects;
 
 pub(crate) use decide::find_due_certificates;
 pub use facts::{CertificateUse, RenewOptions};
-pub(crate) use health::lock_if_serving;
 
 use crate::Operation;
 use kopsrun_state::{ClusterState, PlanResult, StateReader};
 use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use kopsrun_step_engine::{OperationError, OperationPlan, PlanPart, RunContext, StepsEnd};
-use kopsrun_steps::change_settings;
+use kopsrun_steps::{change_settings, lock_if_serving};
 use std::sync::Arc;
 
 /// The name of this command in run records.
