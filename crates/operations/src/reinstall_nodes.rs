@@ -50,16 +50,17 @@ impl Operation for ReinstallOptions {
 
         let (hosts, _) = state.split_reachable(separate_control_planes::list(site))?;
         let lost = list_lost_hosts(site, set, &hosts, state)?;
+        let marked_hosts = lost.list_marked();
 
         // A machine that is being installed has the set's own files, so it proves nothing.
         let (mut servers, _) = state.split_reachable(groups::servers(site))?;
-        servers.retain(|host| lost.archives.iter().all(|archive| archive.node != *host));
+        servers.retain(|host| !marked_hosts.contains(host));
         let changes = compare_set(site, set, &servers, state.last_seen_cluster(site)?, state)?;
         Ok(Arc::new(ReinstallContext {
             cx: cx.clone(),
             set: set.clone(),
-            lost_nodes: plan_nodes(site, &changes, lost.archives, state)?,
-            keeps_marks: true,
+            lost_nodes: plan_nodes(site, &changes, lost.machines, state)?,
+            marked_hosts,
         }))
     }
 
@@ -73,14 +74,21 @@ impl Operation for ReinstallOptions {
             ),
         ];
         notes.extend(facts.lost_nodes.iter().flat_map(|node| node.notes.clone()));
+        for host in &facts.marked_hosts {
+            let mut nodes = facts.lost_nodes.iter();
+            if nodes.all(|node| node.archive.node != *host) {
+                notes.push(format!("{host} is installed already, and keeps its files"));
+            }
+        }
 
         let start = StepDefinition::once("control-plane", start_control_plane)
             .title("Start the control plane")
             .sentence("wait until the API servers are ready");
-        let steps = vec![
-            reinstall::step().bind_context(facts),
-            start.bind_context(facts),
-        ];
+        let mut steps = Vec::new();
+        if !facts.lost_nodes.is_empty() {
+            steps.push(reinstall::step().bind_context(facts));
+        }
+        steps.push(start.bind_context(facts));
         let title = format!("Install the control plane from {}", self.set);
         Ok(OperationPlan::new(title, PlanPart::new(notes, steps)))
     }
@@ -91,21 +99,16 @@ impl Operation for ReinstallOptions {
         facts: &Self::Facts,
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
-        let nodes = count_of(facts.lost_nodes.len(), "node");
+        let nodes = count_of(facts.marked_hosts.len(), "node");
         let done = OperationReport::done(format!("the control plane serves on {nodes}"));
         Ok(ended.into_report(cx, done, "no data was changed"))
     }
 }
 
-/// Removes the marks last, so that `recover` finds the installation until the API servers are ready.
 async fn start_control_plane(install: &ReinstallContext) -> Result<String, OperationError> {
     let cx = &install.cx;
-    let nodes = install.lost_nodes.iter();
-    let hosts: Vec<_> = nodes.map(|node| node.archive.node.clone()).collect();
-    supervise::start_control_planes(&cx.site, &hosts, cx.wait()).await?;
-
-    for host in &hosts {
-        cx.site.host(host).await?.remove(INSTALL_MARK).await?;
-    }
+    let hosts = &install.marked_hosts;
+    supervise::start_control_planes(&cx.site, hosts, cx.wait()).await?;
+    reinstall::remove_marks(cx, hosts).await?;
     Ok(count_of(hosts.len(), "API server"))
 }

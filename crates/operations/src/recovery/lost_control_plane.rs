@@ -19,6 +19,20 @@ use kopsrun_step_engine::{OperationError, RunContext, groups};
 use kopsrun_steps::drain::DrainSettings;
 use kopsrun_steps::host_key;
 
+/// What the marks on some hosts say about an installation of kubespray's control plane.
+#[derive(Default)]
+struct InstallMarks<'a> {
+    /// The set that the first mark names, or `None` if no mark was found.
+    set: Option<&'a str>,
+    /// The hosts with the mark of `set`.
+    hosts: Vec<&'a str>,
+    /// True if there is a mark, and an API server is ready. The mark may then be a leftover on a
+    /// node that was finished by hand.
+    is_serving: bool,
+    /// Why the mark of a host can't be read.
+    failure: Option<OperationError>,
+}
+
 /// Returns the backup set of the rebuild that was begun on this machine, or `None` if there is none.
 fn find_begun_set(machine: &CreationState) -> Option<String> {
     let mark = machine.mark()?;
@@ -68,29 +82,25 @@ pub(super) fn choose_resumption(
     let hosts = separate_control_planes::list(site);
     let machines = hosts.iter().chain(members);
     let machines = collect_all(machines.map(|host| state.host(host).creation_state().attempt()))?;
-    let mut servers: Vec<CreationState> = machines.into_iter().flatten().cloned().collect();
+    let servers: Vec<CreationState> = machines.into_iter().flatten().cloned().collect();
     let Some(set) = find_interrupted_rebuild(&servers, state)? else {
         return Ok(None);
     };
 
-    let keeps_etcd = servers
-        .iter()
-        .filter_map(CreationState::mark)
-        .any(|mark| mark.keeps_etcd);
-    if keeps_etcd {
-        let control_plane_hosts = groups::control_plane_hosts(site);
-        servers.retain(|machine| control_plane_hosts.contains(&machine.host));
-        servers = servers
-            .into_iter()
-            .map(CreationState::hide_etcd_traces)
-            .collect();
+    let mut marks = servers.iter().filter_map(CreationState::mark);
+    if !marks.any(|mark| mark.keeps_etcd) {
+        return Ok((!is_old_server_back(&servers)).then_some(RecoveryAction::Rebuild(set)));
     }
 
+    // The etcd that the rebuild keeps is no sign of an old server.
+    let control_plane_hosts = groups::control_plane_hosts(site);
+    let servers: Vec<_> = servers
+        .into_iter()
+        .filter(|machine| control_plane_hosts.contains(&machine.host))
+        .map(CreationState::hide_etcd_traces)
+        .collect();
     if is_old_server_back(&servers) {
         return Ok(None);
-    }
-    if !keeps_etcd {
-        return Ok(Some(RecoveryAction::Rebuild(set)));
     }
     let has_quorum = state.etcd_census(members)?.quorum.is_some();
     Ok(has_quorum.then_some(RecoveryAction::RebuildBesideEtcd(set)))
@@ -239,7 +249,15 @@ impl DisasterFacts<'_> {
         }
 
         let (hosts, _) = self.state.split_reachable(hosts)?;
-        let begun = self.find_begun_installation(&hosts)?;
+        let marks = self.read_install_marks(&hosts, hosts.clone())?;
+        if let Some(why) = marks.failure {
+            return Err(why.into());
+        }
+
+        // While an API server is ready, a mark counts only after an interrupted run.
+        let newest = self.list_runs(reinstall_nodes::COMMAND).next();
+        let marks_count = !marks.is_serving || newest.is_some_and(|run| self.is_interrupted(run));
+        let begun = if marks_count { marks.set } else { None };
         let name = match begun {
             Some(name) => name,
             None if hosts.is_empty() || !self.lack_api_server(&hosts)? => return Ok(None),
@@ -251,7 +269,7 @@ impl DisasterFacts<'_> {
 
         let set = self.state.backup_set(name)?;
         let lost = list_lost_hosts(self.site, set, &hosts, self.state)?;
-        if lost.archives.is_empty() {
+        if lost.list_marked().is_empty() {
             return Ok(None);
         }
         notes.push(match begun {
@@ -264,21 +282,33 @@ impl DisasterFacts<'_> {
         Ok(Some(name.to_owned()))
     }
 
-    /// Returns the set of an unfinished installation on `hosts`. While an API server is ready, a mark
-    /// counts only after an interrupted run: it may be a leftover on a node that was finished by hand.
-    fn find_begun_installation<'a>(&'a self, hosts: &'a [String]) -> PlanResult<Option<&'a str>> {
-        let hosts = hosts.iter().map(|host| self.state.host(host));
-        let marks = collect_all(hosts.clone().map(find_marked_set))?;
-        let Some(set) = marks.into_iter().flatten().next() else {
-            return Ok(None);
-        };
-
-        let newest = self.list_runs(reinstall_nodes::COMMAND).next();
-        if newest.is_some_and(|run| self.is_interrupted(run)) {
-            return Ok(Some(set));
+    /// Reads the marks of `hosts`. If there is one, asks whether an API server of `servers` is ready.
+    fn read_install_marks<'a>(
+        &'a self,
+        hosts: &'a [String],
+        servers: Vec<String>,
+    ) -> PlanResult<InstallMarks<'a>> {
+        let sets = hosts.iter();
+        let sets = collect_all(sets.map(|host| find_marked_set(self.state.host(host)).attempt()))?;
+        let mut marks = InstallMarks::default();
+        for (host, set) in hosts.iter().zip(sets) {
+            match set {
+                Ok(Some(set)) if marks.set.is_none_or(|first| first == set) => {
+                    marks.set = Some(set);
+                    marks.hosts.push(host.as_str());
+                }
+                Ok(_) => {}
+                Err(why) => marks.failure = marks.failure.or(Some(why)),
+            }
         }
-        let answers = collect_all(hosts.map(|host| host.is_api_server_ready().attempt()))?;
-        Ok((!answers.contains(&Ok(true))).then_some(set))
+
+        if marks.set.is_some() {
+            let (servers, _) = self.state.split_reachable(servers)?;
+            let servers = servers.iter().map(|host| self.state.host(host));
+            let answers = collect_all(servers.map(|host| host.is_api_server_ready().attempt()))?;
+            marks.is_serving = answers.contains(&Ok(true));
+        }
+        Ok(marks)
     }
 
     /// Returns the cluster's newest set with an external etcd. A drill would prove only the snapshot,
@@ -341,7 +371,7 @@ impl DisasterFacts<'_> {
             return Ok(false);
         };
         let lost = list_lost_hosts(self.site, set, self.hosts, self.state)?;
-        Ok(!lost.archives.is_empty())
+        Ok(!lost.machines.is_empty())
     }
 
     /// Names the command that finishes an installation which a restore has begun. Refuses if no API
@@ -356,19 +386,12 @@ impl DisasterFacts<'_> {
         // A machine that can't be read must not stop the recovery of the others.
         let mut hosts = groups::control_plane_hosts(self.site);
         hosts.retain(|host| self.hosts.contains(host));
-        let marks = collect_all(hosts.iter().map(|host| {
-            let mark = find_marked_set(self.state.host(host)).attempt()?;
-            Ok(mark.ok().flatten().map(|set| (host, set)))
-        }))?;
-        let marks: Vec<_> = marks.into_iter().flatten().collect();
-        let Some(first) = marks.first() else {
+        let marks = self.read_install_marks(&hosts, groups::control_plane_hosts(self.site))?;
+        let Some(set) = marks.set else {
             return Ok(());
         };
 
-        let set = first.1;
-        let of_set = marks.iter().filter(|mark| mark.1 == set);
-        let names: Vec<_> = of_set.map(|mark| mark.0.as_str()).collect();
-        let names = names.join(", ");
+        let names = marks.hosts.join(", ");
         let text = format!("the installation of {names} from backup set {set} was interrupted");
         let leftover = format!("if it was finished by hand, delete {INSTALL_MARK} on {names}");
         let finish = suggest_command(
@@ -377,11 +400,7 @@ impl DisasterFacts<'_> {
         )
         .value(set);
 
-        let servers = groups::control_plane_hosts(self.site);
-        let (servers, _) = self.state.split_reachable(servers)?;
-        let servers = servers.iter().map(|host| self.state.host(host));
-        let answers = collect_all(servers.map(|host| host.is_api_server_ready().attempt()))?;
-        if answers.contains(&Ok(true)) {
+        if marks.is_serving {
             notes.push(format!("{text}; {leftover}; {finish}"));
             return Ok(());
         }

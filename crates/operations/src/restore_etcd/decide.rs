@@ -79,7 +79,8 @@ pub(super) fn decide(
         steps::keys::find_additions(site, set, &all_hosts, accepts_loss, state)?;
     let members = member_host::all_hosts(&chosen.hosts, &[]);
     let lost = lost_nodes::list_lost_hosts(site, set, &members, state)?;
-    let lost_nodes = lost_nodes::plan_nodes(site, &changes, lost.archives, state)?;
+    let marked_hosts = lost.list_marked();
+    let lost_nodes = lost_nodes::plan_nodes(site, &changes, lost.machines, state)?;
     let node_notes = lost_nodes.iter().flat_map(|node| node.notes.clone());
     let node_notes = node_notes.chain(lost.notes).collect();
 
@@ -93,6 +94,7 @@ pub(super) fn decide(
         control_plane_hosts,
         keys,
         lost_nodes,
+        marked_hosts,
         intent: plan.intent,
         running: plan.running,
         is_rollback: options.overrides.rollback,

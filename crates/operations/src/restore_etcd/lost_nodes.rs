@@ -6,12 +6,12 @@
 use kopsrun_backup::BackupSet;
 use kopsrun_backup::manifest::{NodeArchive, SetGap};
 use kopsrun_cluster::etcd::etcd_settings::host_of;
-use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_cluster::machine::layout::{
     ADMIN_KUBECONFIG, API_SERVER_MANIFEST, CONTROL_PLANE_SETTINGS, KUBE_DIR, KUBEADM_PKI,
     KUBELET_UNIT, KUBESPRAY_ETCD_PKI, KUBESPRAY_PKI, KUBESPRAY_SETTINGS, MACHINE_SETTINGS,
     MANIFESTS_ASIDE, NODE_SETTINGS, UNIT_DIRECTORY,
 };
+use kopsrun_cluster::machine::{ComponentKind, MachineModel};
 use kopsrun_facts::node::kubeconfig;
 use kopsrun_facts::template::node_system::{NodeProgram, NodeSystem, is_plain_word};
 use kopsrun_state::{ClusterHost, ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
@@ -23,8 +23,9 @@ use kopsrun_steps::set_changes::ChangesSinceSet;
 use kopsrun_tools::backup::record::SYSTEM_FILE;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The file that a machine has while it is installed. Such a machine is not empty any more, and
-/// may already have the manifest of an API server. The file holds the name of the set.
+/// The file that a machine has from the start of its installation until its API server is ready.
+/// Such a machine is not empty any more, and may already have the manifest of an API server. The
+/// file holds the name of the set.
 pub(crate) const INSTALL_MARK: &str = "/var/lib/kopsrun-reinstall";
 pub(super) const RUNTIME_UNIT: &str = "containerd.service";
 /// The programs without which no static pod starts.
@@ -46,9 +47,26 @@ type ProgramSources = BTreeMap<Vec<String>, Vec<NodeProgram>>;
 /// The hosts that get their control plane from a set.
 #[derive(Default)]
 pub(crate) struct LostHosts<'a> {
-    pub(crate) archives: Vec<&'a NodeArchive>,
+    /// The machines that must be installed.
+    pub(crate) machines: Vec<LostMachine<'a>>,
+    /// The hosts that have the mark of the set, but are nodes already. They keep their files.
+    pub(crate) started: Vec<String>,
     /// What remains to be done for the hosts that are left out.
     pub(super) notes: Vec<String>,
+}
+
+impl LostHosts<'_> {
+    /// Returns the hosts whose marks are removed once their API servers are ready.
+    pub(crate) fn list_marked(&self) -> Vec<String> {
+        let hosts = self.machines.iter().map(|machine| &machine.archive.node);
+        hosts.chain(&self.started).cloned().collect()
+    }
+}
+
+/// What a set has of a lost machine.
+pub(crate) struct LostMachine<'a> {
+    archive: &'a NodeArchive,
+    system: NodeSystem,
 }
 
 /// A control-plane node whose machine is empty, and what it gets.
@@ -105,41 +123,57 @@ pub(crate) fn list_lost_hosts<'a>(
 
     let name = set.manifest.set.as_str();
     let mut lost = LostHosts::default();
+    let mut unfinished = Vec::new();
     for (archive, mark) in archives.into_iter().zip(marks) {
         let host = &archive.node;
         let machine = state.host(host).machine()?;
         let is_empty = !has_api_server && machine.component(ComponentKind::Kubelet).is_none();
-        // The mark of another set may be a leftover on a node that was finished by hand.
-        if is_empty || mark == Some(name) {
-            lost.archives.push(archive);
+        if mark == Some(name) && has_started(machine) {
+            lost.started.push(host.clone());
+        } else if is_empty || mark == Some(name) {
+            unfinished.push(archive);
         } else if let Some(other) = mark {
+            // The mark of another set may be a leftover on a node that was finished by hand.
             lost.notes.push(format!(
                 "{host} keeps its files: its installation was begun from another set, {other}. If it works as a node, delete {INSTALL_MARK} there"
             ));
         }
     }
 
-    let systems = lost.archives.iter();
-    let systems = collect_all(systems.map(|archive| find_system(set, archive, state)))?;
-    if let Some(why) = systems.into_iter().find_map(Result::err) {
-        let hosts: Vec<_> = lost.archives.iter().map(|one| one.node.as_str()).collect();
-        lost.notes.push(format!(
-            "only etcd is restored: {why}. Afterwards, install the control plane on {} with kubespray and the keys of the set",
-            hosts.join(", ")
-        ));
-        lost.archives.clear();
+    let machines = collect_all(unfinished.iter().map(|&archive| {
+        let system = find_system(set, archive, state)?;
+        Ok(system.map(|system| LostMachine { archive, system }))
+    }))?;
+    let machines: Result<Vec<_>, String> = machines.into_iter().collect();
+    match machines {
+        Ok(machines) => lost.machines = machines,
+        Err(why) => {
+            let hosts: Vec<_> = unfinished.iter().map(|one| one.node.as_str()).collect();
+            lost.notes.push(format!(
+                "only etcd is restored: {why}. Afterwards, install the control plane on {} with kubespray and the keys of the set",
+                hosts.join(", ")
+            ));
+        }
     }
     Ok(lost)
 }
 
-/// Plans the `archives` of [`list_lost_hosts`]. Refuses if a machine can't get all that it needs.
+/// Returns true if the machine has become a control-plane node, whatever its mark says. The start
+/// of the kubelet is the end of an installation. The API server needn't be ready: it isn't while
+/// etcd is down, or while a restore has moved its manifest aside.
+fn has_started(machine: &MachineModel) -> bool {
+    let server = machine.component(ComponentKind::ApiServer);
+    server.is_some_and(|server| server.process.is_some() || machine.is_kubelet_running())
+}
+
+/// Plans the `machines` of [`list_lost_hosts`]. Refuses if a machine can't get all that it needs.
 pub(crate) fn plan_nodes(
     site: &ClusterSite,
     changes: &ChangesSinceSet<'_>,
-    archives: Vec<&NodeArchive>,
+    machines: Vec<LostMachine<'_>>,
     state: &ClusterState,
 ) -> PlanResult<Vec<LostNode>> {
-    let Some(first) = archives.first() else {
+    let Some(first) = machines.first().map(|machine| machine.archive) else {
         return Ok(Vec::new());
     };
     state.check_step_file(
@@ -151,8 +185,9 @@ pub(crate) fn plan_nodes(
     let restores_etcd = groups::is_member(site, &first.node);
     let (mut workers, _) = state.split_reachable(groups::plain_workers(site))?;
     workers.truncate(MAX_SOURCES);
-    let nodes = collect_all(archives.into_iter().map(|archive| {
-        let mut node = plan_node(changes.set, archive, &workers, state)?;
+    let nodes = collect_all(machines.into_iter().map(|machine| {
+        let archive = machine.archive;
+        let mut node = plan_node(changes.set, machine, &workers, state)?;
         if !groups::is_member(site, &archive.node) {
             node.paths.extend(list_client_paths(archive));
         }
@@ -169,13 +204,13 @@ pub(crate) fn plan_nodes(
 
 fn plan_node(
     set: &BackupSet,
-    archive: &NodeArchive,
+    machine: LostMachine<'_>,
     workers: &[String],
     state: &ClusterState,
 ) -> PlanResult<LostNode> {
+    let LostMachine { archive, system } = machine;
     let name = &archive.node;
     let host = state.host(name);
-    let system = find_system(set, archive, state)?.map_err(OperationError::new)?;
     let paths: Vec<_> = system.programs.iter().map(|one| &*one.path).collect();
     let offers = workers.iter().map(|worker| {
         let checksums = state.host(worker).checksums_of_paths(&paths).attempt()?;

@@ -261,6 +261,7 @@ mod tests {
             control_plane_hosts: Vec::new(),
             keys: Vec::new(),
             lost_nodes: Vec::new(),
+            marked_hosts: Vec::new(),
             intent: facts::RestoreIntent {
                 set: options.set.clone(),
                 token: String::new(),

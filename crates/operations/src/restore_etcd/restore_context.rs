@@ -39,6 +39,8 @@ pub(super) struct RestoreContext {
     pub(super) keys: Vec<super::steps::keys::KeyAddition>,
     /// The empty machines that get their control plane back from the set.
     pub(super) lost_nodes: Vec<LostNode>,
+    /// The hosts of `lost_nodes`, and those that an earlier run has installed and left marked.
+    pub(super) marked_hosts: Vec<String>,
     pub(super) intent: RestoreIntent,
     /// True if the restored cluster was already serving when this run began.
     pub(super) running: bool,

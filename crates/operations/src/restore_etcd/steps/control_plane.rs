@@ -1,6 +1,7 @@
 //! The step that starts the control-plane components that were stopped together with etcd.
 
-use super::node_marks;
+use super::{node_marks, reinstall};
+use crate::restore_etcd::lost_nodes::INSTALL_MARK;
 use crate::restore_etcd::restore_context::RestoreContext;
 use kopsrun_cluster::etcd::etcd_settings::host_of;
 use kopsrun_facts::etcd::member_host;
@@ -19,6 +20,12 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 }
 
 async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
+    for host in &restore.marked_hosts {
+        let remote = restore.cx.site.host(host).await?;
+        if remote.stat(INSTALL_MARK).await?.is_some() {
+            return Ok(StepCheck::Needed);
+        }
+    }
     member_host::check_control_plane(&restore.cx.site, &restore.all_hosts()).await
 }
 
@@ -56,8 +63,10 @@ async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
         Box::pin(node_marks::set_early(restore)).await;
         std::future::pending::<Result<(), OperationError>>().await
     };
-    tokio::select! {
+    let started = tokio::select! {
         result = start => result,
         result = set_marks => result,
-    }
+    };
+    started?;
+    reinstall::remove_marks(cx, &restore.marked_hosts).await
 }

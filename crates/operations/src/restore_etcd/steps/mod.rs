@@ -68,7 +68,7 @@ pub(super) fn steps(restore: &Arc<RestoreContext>) -> Vec<SharedStep> {
             cx: restore.cx.clone(),
             set: restore.set.clone(),
             lost_nodes: restore.lost_nodes.clone(),
-            keeps_marks: false,
+            marked_hosts: restore.marked_hosts.clone(),
         });
         all.push(reinstall::step().bind_context(&install));
     }

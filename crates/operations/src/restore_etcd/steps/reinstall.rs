@@ -27,8 +27,8 @@ pub(crate) struct ReinstallContext {
     pub(crate) cx: RunContext,
     pub(crate) set: BackupSet,
     pub(crate) lost_nodes: Vec<LostNode>,
-    /// True if a later step removes the marks.
-    pub(crate) keeps_marks: bool,
+    /// The hosts of `lost_nodes`, and those that an earlier run has installed and left marked.
+    pub(crate) marked_hosts: Vec<String>,
 }
 
 pub(crate) fn step() -> StepDefinition<ReinstallContext> {
@@ -74,15 +74,22 @@ async fn install_node(install: &ReinstallContext, node: &LostNode) -> Result<(),
     }
     restore_files(install, node, &remote).await?;
 
-    for unit in [RUNTIME_UNIT, KUBELET_UNIT, RENEWAL_TIMER] {
+    // The kubelet comes last: no later run installs a machine on which it runs.
+    for unit in [RUNTIME_UNIT, RENEWAL_TIMER, KUBELET_UNIT] {
         let path = format!("{UNIT_DIRECTORY}/{unit}");
         if node.archive.file(&path).is_some() {
             let variables = vec![("node_runtime_unit", json!(unit))];
             run_tag(install, node, "runtime", variables).await?;
         }
     }
-    if !install.keeps_marks {
-        remote.remove(INSTALL_MARK).await?;
+    Ok(())
+}
+
+/// Ends the installation of `hosts`. Call it when their API servers are ready, so that `recover`
+/// finds the installation until then.
+pub(crate) async fn remove_marks(cx: &RunContext, hosts: &[String]) -> Result<(), OperationError> {
+    for host in hosts {
+        cx.site.host(host).await?.remove(INSTALL_MARK).await?;
     }
     Ok(())
 }
