@@ -4,6 +4,8 @@
 #
 #   tag restart  restart the parts that are services
 #   kopsrun      end those that are static pods, so that the kubelet starts them again
+# If a restore has given a stopped API server service the new address of etcd:
+#   tag reload   make systemd read the changed unit
 #
 # "kopsrun" marks the work that is not in step files. That work and the order can't be edited. --plan shows the steps for your cluster.
 # To edit the rest: kopsrun util eject DIR, then --steps DIR (docs/playbooks.md).

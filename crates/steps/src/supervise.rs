@@ -17,6 +17,7 @@ pub const START_LIMIT: Duration = Duration::from_secs(360);
 
 /// The time that components which have served may take to stay up.
 const STABLE_LIMIT: Duration = Duration::from_secs(60);
+const STEP_FILE: &str = "restart.yml";
 const PAUSE: Duration = Duration::from_secs(1);
 pub const LOG_HINT: &str = "check the log of the component's systemd unit on the node, or for a static pod: journalctl -u kubelet";
 
@@ -28,6 +29,11 @@ pub async fn start_units(remote: &RemoteHost) -> Result<(), OperationError> {
         }
     }
     Ok(())
+}
+
+/// Makes systemd read the changed files of services that are stopped, and are started later.
+pub(crate) async fn reload_units(cx: &RunContext, host: &str) -> Result<(), OperationError> {
+    cx.step_file(STEP_FILE).run(host, "reload", vars([])).await
 }
 
 /// Restarts components that read a changed file, without waiting for them. `before` has their state
@@ -44,7 +50,7 @@ pub async fn restart(
         .collect();
     if !units.is_empty() {
         let units = vars([("restart_units", json!(units))]);
-        cx.step_file("restart.yml")
+        cx.step_file(STEP_FILE)
             .run(&remote.name, "restart", units)
             .await?;
     }

@@ -3,7 +3,8 @@
 //! (<https://github.com/kubernetes-sigs/kubespray/issues/9696>).
 
 use crate::reconfigure::replace_files::{FileReplacement, RestartCourse};
-use kopsrun_cluster::machine::layout::MANIFESTS_ASIDE;
+use crate::supervise;
+use kopsrun_cluster::machine::layout::API_SERVER_MANIFEST_ASIDE;
 use kopsrun_cluster::machine::{ComponentKind, MachineModel};
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, RemoteHost};
 use kopsrun_facts::configuration::update::FileUpdate;
@@ -148,32 +149,42 @@ fn redirect_list(
 /// Gives the URLs `members` to an API server that a restore has stopped, if it knows etcd only at
 /// the `former` addresses. A list with a load balancer stays.
 pub async fn redirect_stopped_server(
+    cx: &RunContext,
     remote: &RemoteHost,
     former: &BTreeSet<String>,
     members: &BTreeSet<String>,
 ) -> Result<(), OperationError> {
     let machine = read_machine(remote).await?;
-    let manifest = format!("{MANIFESTS_ASIDE}/kube-apiserver.yaml");
-    let mut paths = vec![manifest.as_str()];
-    if let Some(server) = machine.component(ComponentKind::ApiServer) {
+    let server = machine.component(ComponentKind::ApiServer);
+    let mut paths = vec![API_SERVER_MANIFEST_ASIDE];
+    if let Some(server) = server {
         paths.extend(server.files.iter().map(|(path, _)| path.as_str()));
     }
     paths.dedup();
 
+    let mut updates = Vec::new();
     for (path, file) in host_files::files(remote, &paths).await? {
-        let text = String::from_utf8_lossy(file.bytes.expose()).into_owned();
-        let Some(text) = redirect_list(&text, former, members) else {
-            continue;
-        };
-        let [mode, owner, group] = &file.rights();
-        remote
-            .write(&path, text.as_bytes(), [mode, owner, group])
-            .await?;
-        if path != manifest {
-            remote.command(&["systemctl", "daemon-reload"]).await?;
+        let text = String::from_utf8_lossy(file.bytes.expose());
+        if let Some(text) = redirect_list(&text, former, members) {
+            updates.push(FileUpdate::new(&path, Some(&file), Some(text.as_bytes())));
         }
     }
-    Ok(())
+    if updates.is_empty() && !RestartMark::EtcdServers.is_set(remote).await? {
+        return Ok(());
+    }
+
+    let replacement = FileReplacement {
+        course: RestartCourse::ClusterDown,
+        ..FileReplacement::new(cx, remote, RestartMark::EtcdServers)
+    };
+    let reload = async {
+        if server.is_some_and(|server| !server.is_pod()) {
+            supervise::reload_units(cx, &remote.name).await?;
+        }
+        Ok::<_, OperationError>(())
+    };
+    // No reader is named, because the restore starts the API server.
+    Box::pin(replacement.run_with_finish(&updates, BTreeSet::new(), reload)).await
 }
 
 async fn list_client_urls(etcd: &EtcdCluster) -> Result<BTreeSet<String>, OperationError> {

@@ -6,3 +6,8 @@
     daemon_reload: true
   loop: "{{ restart_units }}"
   tags: restart
+
+- name: Reload systemd
+  systemd:
+    daemon_reload: true
+  tags: reload

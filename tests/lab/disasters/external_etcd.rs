@@ -186,6 +186,15 @@ fn replace_etcd_machine(lab: &TestLab, old: &str, new: &str) {
     lab.write("inventory.yml", &inventory.replace(old, new));
 }
 
+/// Checks that kubeadm's ConfigMap has etcd at the address `new`, and no longer at `old`.
+fn assert_kubeadm_follows(lab: &TestLab, old: &str, new: &str) {
+    let map = "configmap/kubeadm-config";
+    let output = "-o=jsonpath={.data.ClusterConfiguration}";
+    let text = lab.patiently(&["kubectl", "get", "-n", "kube-system", map, output]);
+    assert!(text.contains(&format!("https://{new}:2379")), "{text}");
+    assert!(!text.contains(&format!("https://{old}:2379")), "{text}");
+}
+
 /// The control plane lives the first time, and is lost with etcd the second time. That move goes back
 /// to the lab's own address of node2, where the check of the cluster expects the member.
 #[test]
@@ -205,6 +214,7 @@ fn the_only_etcd_machine_comes_back_at_a_new_address() {
     lab.kopsrun(&recover)
         .says(0, &["moves to 10.99.0.92", "nothing is left to recover"]);
     lab.patiently(&["kubectl", "get", "pod/web"]);
+    assert_kubeadm_follows(lab, "10.99.0.12", "10.99.0.92");
 
     super::proven_set(lab);
     lab.run(&["replace", "node1"]);
@@ -214,4 +224,5 @@ fn the_only_etcd_machine_comes_back_at_a_new_address() {
     lab.kopsrun(&[&recover[..], &["--accept-new-host-key=node1"]].concat())
         .says(0, &["moves to 10.99.0.12", "nothing is left to recover"]);
     cluster.assert_recovered_with("node1", "node2", &empty_since);
+    assert_kubeadm_follows(lab, "10.99.0.92", "10.99.0.12");
 }

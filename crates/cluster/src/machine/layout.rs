@@ -6,6 +6,7 @@ pub const MANIFESTS: &str = "/etc/kubernetes/manifests";
 pub const API_SERVER_MANIFEST: &str = "/etc/kubernetes/manifests/kube-apiserver.yaml";
 /// The directory to which manifests are moved while etcd has to be stopped.
 pub const MANIFESTS_ASIDE: &str = "/etc/kubernetes/kopsrun-restore";
+pub const API_SERVER_MANIFEST_ASIDE: &str = "/etc/kubernetes/kopsrun-restore/kube-apiserver.yaml";
 
 pub const KUBEADM_PKI: &str = "/etc/kubernetes/pki";
 pub const KUBEADM_ETCD_PKI: &str = "/etc/kubernetes/pki/etcd";

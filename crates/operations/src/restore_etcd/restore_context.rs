@@ -6,6 +6,9 @@ use futures::future::{join_all, try_join_all};
 use indexmap::IndexMap;
 use kopsrun_backup::{BackupSet, KnownCluster, PlainFile};
 use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::etcd::etcd_settings::host_of;
+use kopsrun_cluster::kube::KubeClient;
+use kopsrun_facts::connections::open_kube;
 use kopsrun_facts::etcd::etcd_service::read_instances;
 use kopsrun_facts::etcd::inspect_member_machine::DataDirState;
 use kopsrun_facts::etcd::member_host::{self, RestoreHost};
@@ -18,6 +21,7 @@ use kopsrun_step_engine::{OperationError, RunContext};
 use kopsrun_steps::restored_pods::PodComparison;
 use kopsrun_tools::backup::drill;
 use serde_json::{Value as Json, json};
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -59,6 +63,14 @@ pub(super) struct RestoreContext {
     pub(super) health: OnceLock<super::steps::health::RestoredHealth>,
 }
 
+/// Where etcd was when the set was taken, and where it is restored.
+pub(super) struct MovedEtcd {
+    /// The addresses of the set's members.
+    pub(super) former: BTreeSet<String>,
+    /// The client URLs of the restored members.
+    pub(super) urls: BTreeSet<String>,
+}
+
 impl RestoreContext {
     pub(super) fn check_step_file(&self, state: &ClusterState) -> PlanResult<()> {
         let Some(host) = self.hosts.first() else {
@@ -83,6 +95,23 @@ impl RestoreContext {
     pub(super) fn set_revision(&self) -> i64 {
         let snapshot = self.set.manifest.snapshot.as_ref();
         snapshot.map_or(0, |s| s.summary.revision)
+    }
+
+    /// Returns `None` if a restored member is at an address of the set.
+    pub(super) fn find_move(&self) -> Option<MovedEtcd> {
+        let snapshot = self.set.manifest.snapshot.iter();
+        let old_members = snapshot.flat_map(|snapshot| &snapshot.members);
+        let old_urls = old_members.flat_map(|member| &member.peer_urls);
+        let former: BTreeSet<String> = old_urls.map(|url| host_of(url).to_owned()).collect();
+
+        let mut urls = BTreeSet::new();
+        for host in &self.hosts {
+            urls.extend(host.settings.client_urls().into_iter().take(1));
+        }
+        if urls.iter().any(|url| former.contains(host_of(url))) {
+            return None;
+        }
+        Some(MovedEtcd { former, urls })
     }
 
     pub(super) fn parts(&self) -> StepFileRun<'_> {

@@ -2,8 +2,10 @@
 //! the set's copies would give old settings to the next node that joins or is upgraded.
 
 use crate::configure::config_maps::{NAMESPACE, edit_in};
-use crate::restore_etcd::restore_context::RestoreContext;
+use crate::restore_etcd::restore_context::{MovedEtcd, RestoreContext};
+use kopsrun_cluster::etcd::etcd_settings::host_of;
 use kopsrun_cluster::kube::{ConfigMap, KubeClient};
+use kopsrun_facts::api_route::endpoint_change::EndpointChange;
 use kopsrun_facts::settings;
 use kopsrun_journal::MessageLevel;
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, collect_all};
@@ -69,6 +71,49 @@ pub(super) async fn write_newest_maps(
     Ok(())
 }
 
+/// Gives kubeadm the new addresses of an external etcd, or it would write the former ones back into
+/// the API servers' manifests. It must follow [`write_newest_maps`], which would undo it.
+pub(super) async fn redirect_kubeadm(
+    restore: &RestoreContext,
+    kube: &KubeClient,
+) -> Result<(), OperationError> {
+    let Some(moved) = restore.find_move() else {
+        return Ok(());
+    };
+    let (name, key) = settings::CLUSTER_CONFIGURATION;
+    let redirect = |map: &mut ConfigMap| {
+        if let Some(text) = map.data.as_mut().and_then(|data| data.get_mut(key))
+            && let Some(new) = redirect_endpoints(text, &moved)
+        {
+            *text = new;
+        }
+        Ok(())
+    };
+    edit_in(kube, NAMESPACE, name, redirect).await
+}
+
+/// Returns kubeadm's configuration with the new addresses, if it knows etcd only at former ones.
+fn redirect_endpoints(text: &str, moved: &MovedEtcd) -> Option<String> {
+    let document = settings::parse_document(text.as_bytes())?;
+    let endpoints = settings::items(&document["etcd"]["external"]["endpoints"]);
+    let endpoints: Vec<String> = endpoints.map(settings::to_text).collect();
+    let is_former = |url: &String| moved.former.contains(host_of(url));
+    if endpoints.is_empty() || !endpoints.iter().all(is_former) {
+        return None;
+    }
+
+    // The change works on lines, and a list that was written by hand may be on a single one.
+    let mut text = settings::format_document(&document);
+    for (old, new) in endpoints.iter().zip(moved.urls.iter().cycle()) {
+        let change = EndpointChange {
+            old: [host_of(old).to_owned()].into(),
+            new: host_of(new).to_owned(),
+        };
+        text = change.with_etcd_member(&text, Some(host_of(new)));
+    }
+    Some(text)
+}
+
 /// Returns true if somebody wrote `map` after the restored cluster began at `revision`. A write to
 /// cluster-info proves nothing, because a controller signs it.
 fn is_edited_since(map: &ConfigMap, revision: i64) -> bool {
@@ -109,6 +154,24 @@ mod tests {
         assert!(is_edited_since(&make(NAMESPACE, "1001"), 1000));
         assert!(!is_edited_since(&make(NAMESPACE, "7"), 1000));
         assert!(!is_edited_since(&make("kube-public", "1001"), 1000));
+    }
+
+    #[test]
+    fn kubeadm_follows_an_etcd_that_has_moved() {
+        let moved = MovedEtcd {
+            former: ["a", "b"].map(str::to_owned).into(),
+            urls: ["https://c:2379".to_owned()].into(),
+        };
+        let old = "etcd: {external: {endpoints: ['https://a:2379', 'https://b:2379']}}";
+
+        let new = redirect_endpoints(old, &moved).expect("a change");
+
+        let expected = json!({ "etcd": { "external": { "endpoints": ["https://c:2379"] } } });
+        assert_eq!(settings::parse_document(new.as_bytes()), Some(expected));
+        let balanced = old.replace("//a", "//balancer");
+        for kept in [new.as_str(), balanced.as_str(), "etcd: {local: {}}"] {
+            assert_eq!(redirect_endpoints(kept, &moved), None);
+        }
     }
 
     #[test]

@@ -3,13 +3,11 @@
 use super::{node_marks, reinstall};
 use crate::restore_etcd::lost_nodes::INSTALL_MARK;
 use crate::restore_etcd::restore_context::RestoreContext;
-use kopsrun_cluster::etcd::etcd_settings::host_of;
 use kopsrun_facts::etcd::member_host;
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::{OperationError, StepCheck};
 use kopsrun_steps::supervise;
 use kopsrun_steps::update_apiservers::redirect_stopped_server;
-use std::collections::BTreeSet;
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
     let sentence =
@@ -32,20 +30,11 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
 /// Gives the API servers the restored members, if none of them is at an address of the set. They
 /// would never become ready otherwise.
 async fn redirect_api_servers(restore: &RestoreContext) -> Result<(), OperationError> {
-    let snapshot = restore.set.manifest.snapshot.iter();
-    let old_members = snapshot.flat_map(|snapshot| &snapshot.members);
-    let old_urls = old_members.flat_map(|member| &member.peer_urls);
-    let former: BTreeSet<String> = old_urls.map(|url| host_of(url).to_owned()).collect();
-
-    let mut urls = BTreeSet::new();
-    for host in &restore.hosts {
-        urls.extend(host.settings.client_urls().into_iter().take(1));
-    }
-    if urls.iter().any(|url| former.contains(host_of(url))) {
+    let Some(moved) = restore.find_move() else {
         return Ok(());
-    }
+    };
     for remote in restore.connect_all().await? {
-        redirect_stopped_server(&remote, &former, &urls).await?;
+        redirect_stopped_server(&restore.cx, &remote, &moved.former, &moved.urls).await?;
     }
     Ok(())
 }

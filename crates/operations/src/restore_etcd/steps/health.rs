@@ -1,6 +1,6 @@
 //! The step that reads the nodes and workloads of the restored cluster, for the run's last line.
 
-use super::node_marks;
+use super::{config_maps, node_marks};
 use crate::restore_etcd::restore_context::{PAUSE, RestoreContext};
 use kopsrun_cluster::common_cause::shorten_list;
 use kopsrun_cluster::kube::{KubeClient, NODE_LEASES, Node, is_ready};
@@ -57,6 +57,7 @@ async fn run(restore: &RestoreContext) -> Result<String, OperationError> {
         Ok((kube, nodes)) => {
             // The earlier step may have failed, or a kubelet may have registered its node since.
             node_marks::set_marks(restore, &kube, &nodes).await?;
+            config_maps::redirect_kubeadm(restore, &kube).await?;
             wait_for_health(restore, &kube).await?
         }
         // The marks must not be given up, because a fenced node may be among them.

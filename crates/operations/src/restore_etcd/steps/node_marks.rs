@@ -6,7 +6,7 @@
 //!
 //! The ConfigMaps that describe the machines are recorded and written together with the marks.
 
-use super::config_maps::{read_live_maps, write_newest_maps};
+use super::config_maps::{read_live_maps, redirect_kubeadm, write_newest_maps};
 use crate::restore_etcd::COMMAND;
 use crate::restore_etcd::restore_context::{PAUSE, RestoreContext};
 use http::Method;
@@ -125,6 +125,7 @@ async fn connect_and_set(restore: &RestoreContext) -> Result<String, OperationEr
     };
     let nodes = kube.nodes().await?;
     set_marks(restore, &kube, &nodes).await?;
+    redirect_kubeadm(restore, &kube).await?;
     Ok(String::new())
 }
 
