@@ -13,6 +13,7 @@ use kopsrun_facts::etcd::etcd_service::read_instances;
 use kopsrun_facts::etcd::inspect_member_machine::DataDirState;
 use kopsrun_facts::etcd::member_host::{self, RestoreHost};
 use kopsrun_facts::etcd::{connect_all, separate_control_planes};
+use kopsrun_facts::node;
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_language::value::Value;
 use kopsrun_state::{ClusterState, PlanResult};
@@ -158,6 +159,11 @@ impl RestoreContext {
     /// Connects to the hosts of [`Self::all_hosts`].
     pub(super) async fn connect_all(&self) -> Result<Vec<RemoteHost>, OperationError> {
         connect_all(&self.cx.site, &self.all_hosts()).await
+    }
+
+    /// Returns the run's client for the restored cluster, or `None` if Kubernetes is absent.
+    pub(super) async fn open_kube(&self) -> Result<Option<&KubeClient>, OperationError> {
+        node::allow_absence(open_kube(&self.cx.clients, &self.cx.site).await)
     }
 
     /// Reads the state of every member's data directory, in the order of the hosts.

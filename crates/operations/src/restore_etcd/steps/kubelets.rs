@@ -19,8 +19,8 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 /// Restarts the kubelets, which still watch from a revision of the old cluster and don't notice
 /// that it is gone. Without a restart, all nodes would be Ready, but new pods would wait forever.
 async fn run(restore: &RestoreContext) -> Result<String, OperationError> {
-    if let Ok(Some(kube)) = node::open_if_there(&restore.cx.site).await {
-        restore.pods.read_objects_early(&restore.cx, &kube).await;
+    if let Ok(Some(kube)) = restore.open_kube().await {
+        restore.pods.read_objects_early(&restore.cx, kube).await;
     }
 
     let mut names = groups::control_planes_and_workers(&restore.cx.site);
@@ -60,7 +60,7 @@ async fn run(restore: &RestoreContext) -> Result<String, OperationError> {
 
 /// Returns the names of the nodes that are not in the inventory, such as those of an autoscaler.
 async fn nodes_outside_inventory(restore: &RestoreContext) -> Vec<String> {
-    let Ok(Some(kube)) = node::open_if_there(&restore.cx.site).await else {
+    let Ok(Some(kube)) = restore.open_kube().await else {
         return Vec::new();
     };
     let nodes = kube.nodes().await.unwrap_or_default();

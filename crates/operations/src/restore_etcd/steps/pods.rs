@@ -1,7 +1,6 @@
 //! The step that makes the pods on the hosts agree with the restored data.
 
 use crate::restore_etcd::restore_context::RestoreContext;
-use kopsrun_facts::node;
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_steps::restored_pods::{ID, SENTENCE, TITLE, warn_of_failure};
@@ -15,8 +14,8 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 async fn run(restore: &RestoreContext) -> Result<String, OperationError> {
     let cx = &restore.cx;
     let taken = restore.set.manifest.taken;
-    match node::open_if_there(&cx.site).await {
-        Ok(Some(kube)) => restore.pods.run(cx, &kube, taken).await,
+    match restore.open_kube().await {
+        Ok(Some(kube)) => restore.pods.run(cx, kube, taken).await,
         Ok(None) => Ok("there is no API server".to_owned()),
         Err(why) => Ok(warn_of_failure(cx, &why)),
     }
