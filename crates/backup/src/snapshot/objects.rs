@@ -102,6 +102,48 @@ impl BoltVisitor for ObjectFinder<'_> {
     }
 }
 
+/// Returns the latest value of each key that begins with `prefix`, by the rest of its key.
+///
+/// # Errors
+/// The file can't be read as a snapshot.
+pub fn read_prefix(path: &Path, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, BoltError> {
+    let mut reader = PrefixReader {
+        keys: false,
+        prefix,
+        found: BTreeMap::new(),
+    };
+    walk(path, &mut reader)?;
+    Ok(reader.found)
+}
+
+struct PrefixReader<'a> {
+    /// True while the bucket `key` is being read.
+    keys: bool,
+    prefix: &'a str,
+    found: BTreeMap<String, Vec<u8>>,
+}
+
+impl BoltVisitor for PrefixReader<'_> {
+    fn bucket(&mut self, name: &[u8]) {
+        self.keys = name == KEYS;
+    }
+
+    fn pair(&mut self, key: &[u8], value: &[u8]) -> Result<(), BoltError> {
+        if self.keys
+            && let Some(change) = read(key, value)?
+            && let Some(rest) = change.key.strip_prefix(self.prefix.as_bytes())
+        {
+            let name = String::from_utf8_lossy(rest).into_owned();
+            if change.deleted {
+                self.found.remove(&name);
+            } else {
+                self.found.insert(name, change.value()?.value);
+            }
+        }
+        Ok(())
+    }
+}
+
 /// The differences between two snapshots in one Kubernetes resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct ResourceDifference {

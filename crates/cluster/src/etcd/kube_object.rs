@@ -3,8 +3,9 @@
 //! pkg/runtime/serializer/protobuf).
 
 use crate::etcd::protobuf::{
-    MapEntry, Message, ObjectEnvelope, StoredConfigMap, StoredKubeObject, StoredSecret,
+    MapEntry, Message, ObjectEnvelope, StoredConfigMap, StoredKubeObject, StoredNode, StoredSecret,
 };
+use crate::kube::NodeTaint;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -67,6 +68,20 @@ pub fn object(value: &[u8]) -> Option<KubeObject> {
         annotations: texts(meta.annotations),
         data,
     })
+}
+
+/// Returns the taints of a stored Node, or `None` if it can't be decoded.
+pub fn read_taints(value: &[u8]) -> Option<Vec<NodeTaint>> {
+    let envelope = ObjectEnvelope::decode(value.strip_prefix(MAGIC)?).ok()?;
+    let spec = StoredNode::decode(envelope.raw.as_slice()).ok()?.spec?;
+    let taints = spec.taints.into_iter().map(|taint| {
+        Some(NodeTaint {
+            key: String::from_utf8(taint.key).ok()?,
+            value: String::from_utf8(taint.value).ok()?,
+            effect: String::from_utf8(taint.effect).ok()?,
+        })
+    });
+    taints.collect()
 }
 
 /// The facts in an object's metadata that concern its deletion.
@@ -181,6 +196,17 @@ mod tests {
         assert_eq!(found.labels["app"], "web");
         assert_eq!(found.data["a"], b"one");
         assert_eq!(found.data["b"], b"");
+    }
+
+    #[test]
+    fn taints_of_a_node_are_decoded() {
+        let taint = [field(1, b"gpu"), field(2, b"yes"), field(3, b"NoSchedule")].concat();
+        let node = field(2, &field(5, &taint));
+        let value = [MAGIC, &field(2, &node)].concat();
+
+        let taints = read_taints(&value).expect("a node");
+        assert_eq!(taints[0].to_string(), "gpu=yes:NoSchedule");
+        assert_eq!(read_taints(b"k8s:enc:aescbc:v1:key1:xyz"), None);
     }
 
     #[test]

@@ -122,6 +122,31 @@ pub(super) struct StoredSecret {
     pub data: Vec<MapEntry>,
 }
 
+/// corev1.Node
+#[derive(Message)]
+pub(super) struct StoredNode {
+    #[prost(message, optional, tag = "2")]
+    pub spec: Option<StoredNodeSpec>,
+}
+
+/// corev1.NodeSpec
+#[derive(Message)]
+pub(super) struct StoredNodeSpec {
+    #[prost(message, repeated, tag = "5")]
+    pub taints: Vec<StoredTaint>,
+}
+
+/// corev1.Taint
+#[derive(Message)]
+pub(super) struct StoredTaint {
+    #[prost(bytes = "vec", tag = "1")]
+    pub key: Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    pub value: Vec<u8>,
+    #[prost(bytes = "vec", tag = "3")]
+    pub effect: Vec<u8>,
+}
+
 /// An entry of any map.
 #[derive(Message)]
 pub(super) struct MapEntry {

@@ -12,6 +12,8 @@ use crate::restore_etcd::restore_context::{PAUSE, RestoreContext};
 use http::Method;
 use jiff::Timestamp;
 use kopsrun_backup::BackupSet;
+use kopsrun_backup::snapshot::objects;
+use kopsrun_cluster::etcd::kube_object;
 use kopsrun_cluster::kube::{self, CORDON, ConfigMap, KubeClient, Node, NodeTaint, cordoned_by};
 use kopsrun_facts::fence::OUT_OF_SERVICE;
 use kopsrun_facts::machine::read_machine;
@@ -31,6 +33,7 @@ use kopsrun_steps::taints::retaint;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The file in the run record that holds the [`NewestNodes`], or `null` if they are unknown.
 /// It also becomes `null` once the marks are set, because the operator may change them afterwards.
@@ -55,7 +58,7 @@ impl NewestNodes {
             ""
         };
         format!(
-            "the roles, taints and cordons of the nodes are set to what they were at {time}, which undoes later changes{maps}"
+            "the roles, taints and cordons of the nodes are set to what they were at {time}, which undoes later changes{maps}. Taints and roles that the backup lacks and that were added since stay"
         )
     }
 }
@@ -183,6 +186,7 @@ async fn set_newest_marks(
     newest: &NewestNodes,
 ) -> Result<(), OperationError> {
     let site = &restore.cx.site;
+    let stored = read_stored_nodes(restore).await?;
 
     // Delete first, because a newer node may have the pod CIDR of a removed one.
     let taken = restore.set.manifest.taken;
@@ -195,7 +199,17 @@ async fn set_newest_marks(
     let updates = newest.nodes.iter().map(|wanted| {
         let present = by_name.get(node::name(wanted)).copied();
         let kept = KeptMarks::choose(site, &newest.nodes, wanted, present);
-        update_node(restore, kube, wanted, present, kept)
+        let later = present.and_then(|present| add_later_marks(wanted, present, &stored));
+        async move {
+            update_node(
+                restore,
+                kube,
+                later.as_ref().unwrap_or(wanted),
+                present,
+                kept,
+            )
+            .await
+        }
     });
     let updates = join_hosts(updates.collect()).await;
 
@@ -208,6 +222,57 @@ async fn set_newest_marks(
         restore.note(MessageLevel::Warning, text);
     }
     updates.into_iter().collect()
+}
+
+/// Returns the encoded Nodes of the set by name. Only a resumed restore reads them, because only
+/// its cluster has served long enough to be changed by hand.
+async fn read_stored_nodes(
+    restore: &RestoreContext,
+) -> Result<BTreeMap<String, Vec<u8>>, OperationError> {
+    if !restore.running {
+        return Ok(BTreeMap::new());
+    }
+
+    let snapshot = Arc::clone(&restore.snapshot);
+    let read = move || objects::read_prefix(snapshot.path(), "/registry/minions/");
+    let found = tokio::task::spawn_blocking(read).await;
+    let found = found.map_err(|why| OperationError::new(why.to_string()))?;
+    found.map_err(|why| OperationError::new(format!("the set's nodes can't be read: {why}")))
+}
+
+/// Returns `wanted` with the taints and roles that `present` has and the set's Node lacks. They
+/// were added after the restore, so they are the newest. Returns `None` if that can't be known.
+fn add_later_marks(
+    wanted: &Node,
+    present: &Node,
+    stored: &BTreeMap<String, Vec<u8>>,
+) -> Option<Node> {
+    let of_set = match stored.get(node::name(present)) {
+        Some(value) => NodeMarks {
+            labels: kube_object::object(value)?.labels,
+            taints: kube_object::read_taints(value)?,
+        },
+        None if stored.is_empty() => return None,
+        None => NodeMarks::default(),
+    };
+
+    let mut taints = kube::taints(wanted);
+    for taint in kube::taints(present) {
+        if is_lasting(&taint) && !of_set.taints.contains(&taint) {
+            taints.retain(|old| old.key != taint.key || old.effect != taint.effect);
+            taints.push(taint);
+        }
+    }
+    let mut later = wanted.clone();
+    later.spec.get_or_insert_default().taints = serde_json::from_value(json!(taints)).ok()?;
+
+    for (key, value) in kube::labels(present).use_for_this_node_only() {
+        if key.starts_with(ROLE) && of_set.labels.get(key) != Some(value) {
+            let labels = later.metadata.labels.get_or_insert_default();
+            labels.insert(key.clone(), value.clone());
+        }
+    }
+    Some(later)
 }
 
 /// Returns true if the node is older than the set, so it has not registered after the restore.
@@ -401,24 +466,39 @@ async fn update_node(
         kube.cordon(name, by).await?;
     }
 
-    let taints = kube::taints(&present);
-    if merge_taints(&taints, wanted, kept) != taints {
+    let mut changes = Vec::new();
+    let old = kube::taints(&present);
+    let new = merge_taints(&old, wanted, kept);
+    if new != old {
         retaint(kube, name, |now: &[NodeTaint]| {
             Ok(merge_taints(now, wanted, kept))
         })
         .await?;
     }
+    for taint in old.iter().filter(|taint| !new.contains(taint)) {
+        changes.push(format!("taint {} removed", taint.key));
+    }
+    for taint in new.iter().filter(|taint| !old.contains(taint)) {
+        changes.push(format!("taint {} added", taint.key));
+    }
+
     let labels = compare_labels(&present, wanted, kept);
     if !labels.is_empty() {
         kube.label(name, &labels).await?;
     }
+    for (key, value) in labels {
+        let verb = if value.is_some() { "set" } else { "removed" };
+        changes.push(format!("label {key} {verb}"));
+    }
 
     if cordon.is_none() && old_cordon.is_some() {
         kube.uncordon(name).await?;
+        changes.push("uncordoned".to_owned());
+    } else if cordon.is_some() && old_cordon.is_none() {
+        changes.push("cordoned".to_owned());
     }
 
     // The cluster of a resumed restore has served, so these may have been somebody's changes.
-    let changes = list_changes(&present, wanted, kept);
     if restore.running && !changes.is_empty() {
         let text = format!(
             "{name} is set as before the restore: {}",
@@ -427,30 +507,6 @@ async fn update_node(
         restore.note(MessageLevel::Warning, text);
     }
     Ok(())
-}
-
-/// Names what [`update_node`] changes on `present`.
-fn list_changes(present: &Node, wanted: &Node, kept: KeptMarks) -> Vec<String> {
-    let old = kube::taints(present);
-    let new = merge_taints(&old, wanted, kept);
-    let mut changes = Vec::new();
-    for taint in old.iter().filter(|taint| !new.contains(taint)) {
-        changes.push(format!("taint {} removed", taint.key));
-    }
-    for taint in new.iter().filter(|taint| !old.contains(taint)) {
-        changes.push(format!("taint {} added", taint.key));
-    }
-    for (key, value) in compare_labels(present, wanted, kept) {
-        let verb = if value.is_some() { "set" } else { "removed" };
-        changes.push(format!("label {key} {verb}"));
-    }
-
-    match (cordoned_by(present), cordoned_by(wanted)) {
-        (None, Some(_)) => changes.push("cordoned".to_owned()),
-        (Some(_), None) => changes.push("uncordoned".to_owned()),
-        _ => {}
-    }
-    changes
 }
 
 /// Gives a control-plane host whose Node the set lacks the role and the taint of its peers.
@@ -574,6 +630,26 @@ mod tests {
             assert_eq!(keys, expected);
             assert_eq!(compare_labels(&old, &bare, kept).len(), removed);
         }
+    }
+
+    #[test]
+    fn a_mark_that_was_added_after_the_restore_stays() {
+        let taints = ["old", "hand"].map(|key| json!({ "key": key, "effect": "NoSchedule" }));
+        let role = json!({ "node-role.kubernetes.io/gpu": "" });
+        let present = make_node("node4", &role, &json!({ "taints": taints }));
+        let wanted = make_node("node4", &json!({}), &json!({}));
+        let add = |value: &[u8]| {
+            let stored = BTreeMap::from([("node4".to_owned(), value.to_vec())]);
+            add_later_marks(&wanted, &present, &stored)
+        };
+
+        // This is a Node with only the taint old:NoSchedule.
+        let value = b"k8s\0\x0a\0\x12\x15\x12\x13\x2a\x11\x0a\x03old\x1a\x0aNoSchedule";
+        let later = add(value).expect("a node");
+        let merged = merge_taints(&kube::taints(&present), &later, KeptMarks::Nothing);
+        assert_eq!(json!(merged), json!([taints[1]]));
+        assert!(compare_labels(&present, &later, KeptMarks::Nothing).is_empty());
+        assert_eq!(add(b"k8s:enc:aescbc:v1:key1:xyz"), None);
     }
 
     #[test]
