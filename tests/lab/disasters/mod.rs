@@ -337,3 +337,29 @@ fn the_only_member_starts_again_without_its_data() {
     ran.says(0, &["nothing is left to recover"]);
     assert_eq!(list_uids(), before);
 }
+
+/// The restore of a set from before an upgrade leaves these objects behind the machines.
+#[test]
+#[ignore = "make test-full"]
+fn an_upgrade_to_the_running_version_updates_older_add_ons() {
+    let cluster = SmallCluster::start("olderaddons", "10.99.0.11");
+    let lab = &cluster.lab;
+    let kubectl = "kubectl --kubeconfig /etc/kubernetes/admin.conf -n kube-system";
+    let objects = ["configmap/kubeadm-config", "daemonset/kube-proxy"];
+    for object in objects {
+        // Under another manager, the image would count as the operator's edit.
+        let replace = format!("{kubectl} replace --field-manager=kubeadm -f -");
+        let edit = format!("sed 's/{OLD}/v1.33.0/; /resourceVersion:/d'");
+        let script = format!("{kubectl} get {object} -o yaml | {edit} | {replace}");
+        lab.sh("node1", &script);
+    }
+
+    let upgrade = ["upgrade", "--to", OLD, "--yes"];
+    let ran = lab.succeed(&upgrade);
+    ran.says(0, &["kubeadm has applied"]);
+    for object in objects {
+        let text = lab.sh("node1", &format!("{kubectl} get {object} -o yaml"));
+        assert!(text.contains(OLD) && !text.contains("v1.33.0"), "{text}");
+    }
+    lab.succeed(&upgrade).says(0, &["nothing was changed"]);
+}

@@ -127,7 +127,7 @@ pub(super) fn find_targets(
     Ok(by_name.collect())
 }
 
-fn describe_target(
+pub(super) fn describe_target(
     site: &ClusterSite,
     node: &ObservedNode,
     state: &ClusterState,

@@ -1,6 +1,7 @@
 //! Decides from the state of the cluster whether and how it is upgraded. No I/O.
 
 use super::add_ons::{self, KeptAddOns};
+use super::catch_up::plan_catch_up;
 use super::hand_edits::{self, KubeadmOutlook};
 use super::kubernetes_change::{KubernetesChange, UpgradeTarget, VersionSupply};
 use super::{COMMAND, UpgradeFacts, UpgradeFindings, UpgradeOptions, UpgradePlan, VersionPlan};
@@ -38,7 +39,9 @@ pub(super) fn decide(
 
     let plan = state.compute_once(&["upgrade_plan"], || plan(&facts, to, &options))?;
     let drained: Vec<&str> = plan.nodes().iter().map(|node| node.name.as_str()).collect();
-    if drained.is_empty() {
+    let catch_up = plan_catch_up(cx, &facts.nodes, to, &options, state)?;
+    let changes_etcd = etcd.as_ref().is_some_and(EtcdUpgradeFindings::disturbs);
+    if drained.is_empty() && (catch_up.steps.is_empty() || changes_etcd) {
         return Err(end_without_nodes(to, etcd));
     }
 
@@ -51,6 +54,14 @@ pub(super) fn decide(
             despite_others,
         ))
         .finish()?;
+    if drained.is_empty() {
+        return Ok(UpgradeFindings {
+            catch_up,
+            to,
+            ..UpgradeFindings::default()
+        });
+    }
+
     options.rolling.drain = cli_options
         .rolling
         .drain
@@ -68,7 +79,7 @@ pub(super) fn decide(
         plan,
         to,
     };
-    upgrade.check_all(etcd)
+    upgrade.check_all(etcd, catch_up)
 }
 
 /// Returns the end of a run in which all selected nodes already have the version `to`.
@@ -103,7 +114,11 @@ struct ClusterUpgrade<'a> {
 }
 
 impl ClusterUpgrade<'_> {
-    fn check_all(&self, etcd: Option<EtcdUpgradeFindings>) -> PlanResult<UpgradeFindings> {
+    fn check_all(
+        &self,
+        etcd: Option<EtcdUpgradeFindings>,
+        catch_up: PlanPart,
+    ) -> PlanResult<UpgradeFindings> {
         let keeps_chain = check_requirements::needs_cross_certificate(&self.targets, self.state);
         let add_ons = self.check_add_ons();
         let supplies = collect_all(self.plan.versions.iter().map(|one| self.find_supply(one)));
@@ -149,6 +164,7 @@ impl ClusterUpgrade<'_> {
         collect_all(step_files)?;
         Ok(UpgradeFindings {
             notes,
+            catch_up,
             trials: trials?,
             etcd,
             rolls,

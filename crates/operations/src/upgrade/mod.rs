@@ -7,6 +7,7 @@
 //! across several minor versions repeats this for each of them.
 
 mod add_ons;
+mod catch_up;
 mod check_requirements;
 mod collect_facts;
 mod decide;
@@ -82,12 +83,15 @@ impl UpgradeOptions {
     }
 }
 
+#[derive(Default)]
 pub(crate) struct UpgradeFindings {
     notes: Vec<String>,
+    /// Updates kubeadm's objects if they are older than the control plane.
+    catch_up: PlanPart,
     /// One trial start for each version that the control plane gets.
     trials: PlanPart,
     etcd: Option<EtcdUpgradeFindings>,
-    /// One entry for each version on the upgrade path. Never empty.
+    /// One entry for each version on the upgrade path. Empty if only `catch_up` is left to do.
     rolls: Vec<(Arc<KubernetesChange>, Arc<RollingContext>)>,
     to: ReleaseVersion,
     /// The number of nodes as text, such as "3 nodes".
@@ -131,7 +135,10 @@ impl Operation for UpgradeOptions {
     }
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
-        let (goal, last) = &facts.rolls[facts.rolls.len() - 1];
+        let Some((goal, last)) = facts.rolls.last() else {
+            let title = format!("Upgrade kubeadm-config and the add-ons to v{}", facts.to);
+            return Ok(OperationPlan::new(title, facts.catch_up.clone()));
+        };
 
         // All versions are staged first, so that missing software is found before any change.
         let mut part = PlanPart::from_notes(facts.notes.clone());
@@ -145,6 +152,7 @@ impl Operation for UpgradeOptions {
             part = part.ends_with(gate).followed_by(etcd.plan_part());
         }
 
+        part = part.followed_by(facts.catch_up.clone());
         for (change, roll) in &facts.rolls {
             part = part.followed_by(PlanPart::from_steps(change.steps(roll)));
         }
@@ -157,7 +165,11 @@ impl Operation for UpgradeOptions {
         facts: &Self::Facts,
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
-        let done = format!("v{} runs on {}, all healthy", facts.to, facts.nodes);
+        let done = if facts.rolls.is_empty() {
+            format!("kubeadm has applied v{} again", facts.to)
+        } else {
+            format!("v{} runs on {}, all healthy", facts.to, facts.nodes)
+        };
         Ok(ended.into_report(cx, OperationReport::done(done), rolling::UNDONE))
     }
 }

@@ -60,6 +60,7 @@ fn both_versions_are_staged_before_the_first_node_is_drained() {
         });
     let findings = UpgradeFindings {
         notes: plan.notes.clone(),
+        catch_up: PlanPart::default(),
         trials: PlanPart::default(),
         etcd: None,
         rolls: rolls.collect(),

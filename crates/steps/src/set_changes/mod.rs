@@ -229,7 +229,8 @@ impl ChangesSinceSet<'_> {
         }
 
         let version = manifest.kubernetes_version.as_deref();
-        match version.and_then(ReleaseVersion::parse).zip(self.kubernetes) {
+        let versions = version.and_then(ReleaseVersion::parse).zip(self.kubernetes);
+        match versions {
             Some((old, new)) if old != new && latest.keeps_config_maps => notes.push(format!(
                 "the machines keep Kubernetes v{new}, but kube-proxy and CoreDNS go back to their images of v{old}"
             )),
@@ -244,6 +245,14 @@ impl ChangesSinceSet<'_> {
             ),
             _ => {}
         }
+        if let Some((old, new)) = versions
+            && old < new
+        {
+            notes.push(format!(
+                "on a kubeadm cluster, this brings them up to date afterwards: kopsrun upgrade --to v{new}"
+            ));
+        }
+
         if latest.keeps_config_maps {
             let note = "not set back: the ConfigMaps kubeadm-config, kubelet-config and cluster-info, and kube-proxy's API endpoint (its other settings go back)";
             notes.push(note.to_owned());
