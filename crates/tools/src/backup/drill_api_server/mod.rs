@@ -152,7 +152,7 @@ impl ApiServerDrill<'_> {
         let version = self.version();
         let version = version.map_or_else(String::new, |v| format!(" v{}.{}", v.major, v.minor));
         Err(ApiDrillError::Unavailable(format!(
-            "no kube-apiserver{version} was found beside an etcd; put it into a directory with etcd and etcdutl: --programs DIR"
+            "no kube-apiserver{version} was found beside an etcd; get it from dl.k8s.io/release/VERSION/bin/linux/ARCH/kube-apiserver, and put it into a directory with etcd and etcdutl: --programs DIR"
         )))
     }
 
