@@ -1,11 +1,17 @@
 //! Updates the two ConfigMaps with CAs that Kubernetes doesn't keep current by itself. This is
-//! needed after a CA rotation, and after a restore of older data.
+//! needed after a CA rotation, and after a restore of older data. Kubernetes itself updates
+//! `kube-root-ca.crt`, which is only waited for.
 
 use kopsrun_cluster::kube::{KubeClient, WriteResult};
-use kopsrun_facts::certs::credential_file::{PemBlock, format_sections, parse_sections};
+use kopsrun_facts::certs::credential_file::{
+    PemBlock, PemSection, format_sections, parse_sections,
+};
 use kopsrun_facts::node;
+use kopsrun_facts::settings::to_text;
 use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationError, RunContext};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The namespace and the name of the ConfigMap from which new nodes read the CA.
@@ -14,6 +20,7 @@ const CLUSTER_INFO: (&str, &str) = ("kube-public", "cluster-info");
 /// aggregated API servers accept clients. API servers add their CAs to it, and never remove one
 /// (<https://github.com/kubernetes/kubernetes/issues/82429>).
 const CLIENT_AUTHORITIES: (&str, &str) = ("kube-system", "extension-apiserver-authentication");
+const ROOT_MAPS: &str = "/api/v1/configmaps?fieldSelector=metadata.name%3Dkube-root-ca.crt";
 
 /// Applies `edit` to each CA bundle in the ConfigMap, if that exists. Returns false if somebody
 /// else has written the ConfigMap meanwhile.
@@ -94,4 +101,46 @@ pub async fn publish_authorities(
             on_timeout,
         )
         .await
+}
+
+/// Waits until `kube-root-ca.crt` is outdated in no namespace, for at most `limit`. Returns the
+/// namespaces that are still late. The value is false if the ConfigMap is immutable.
+pub async fn wait_for_root_maps(
+    cx: &RunContext,
+    kube: &KubeClient,
+    limit: Duration,
+    is_outdated: &(dyn Fn(&PemSection) -> bool + Sync),
+) -> Result<BTreeMap<String, bool>, OperationError> {
+    let pause = Duration::from_secs(1);
+    let mut wait = cx.wait().begin("kube-root-ca.crt in all namespaces");
+    while let Ok(mut late) = list_late_namespaces(kube, is_outdated).await {
+        late.retain(|_, is_awaited| *is_awaited);
+        if late.is_empty() || wait.duration() > limit {
+            break;
+        }
+        let reason = list_some(late.keys());
+        wait.pause(pause, &reason).await?;
+    }
+    list_late_namespaces(kube, is_outdated).await
+}
+
+/// Returns the namespaces whose copy of the CAs is out of date. The value is true if the controller
+/// manager can still update the copy, that is, if the ConfigMap is not immutable.
+async fn list_late_namespaces(
+    kube: &KubeClient,
+    is_outdated: &(dyn Fn(&PemSection) -> bool + Sync),
+) -> Result<BTreeMap<String, bool>, OperationError> {
+    let mut late = BTreeMap::new();
+    kube.for_each_object(ROOT_MAPS, |map| {
+        let map = map.use_to_refuse_or_wait();
+        let bundles = parse_sections(to_text(&map["data"]["ca.crt"]).as_bytes());
+        if bundles.iter().any(is_outdated) {
+            late.insert(
+                to_text(&map["metadata"]["namespace"]),
+                map["immutable"] != true,
+            );
+        }
+    })
+    .await?;
+    Ok(late)
 }

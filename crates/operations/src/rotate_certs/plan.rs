@@ -3,14 +3,12 @@
 use super::RotationGoal;
 use super::change_hosts::plan_phase;
 use super::context::RotateContext;
-use super::phase::{KeySuccession, TrustPhase};
+use super::phase::TrustPhase;
 use kopsrun_cluster::ObservedMember;
-use kopsrun_cluster::kube::KubeClient;
-use kopsrun_facts::certs::credential_file::{PemSection, parse_sections};
+use kopsrun_facts::certs::credential_file::PemSection;
 use kopsrun_facts::certs::rotation::{DIRECTORY, KeyPurpose};
 use kopsrun_facts::etcd::status;
 use kopsrun_facts::node;
-use kopsrun_facts::settings::to_text;
 use kopsrun_journal::EventSink;
 use kopsrun_step_engine::fan_out::try_join_hosts;
 use kopsrun_step_engine::hint::suggest_command;
@@ -19,11 +17,9 @@ use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationError, PlanPart};
 use kopsrun_steps::{publish_trust, supervise};
 use kopsrun_tools::backup::safety_set;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-const ROOT_MAPS: &str = "/api/v1/configmaps?fieldSelector=metadata.name%3Dkube-root-ca.crt";
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The context of a step that follows a phase.
@@ -50,34 +46,13 @@ async fn publish_authorities(context: &AfterPhase) -> Result<String, OperationEr
         return Ok(String::new());
     };
     let kube = node::open(&rotation.cx.site).await?;
-    let probe = async || {
-        let late = list_late_namespaces(&kube, change, *phase).await?;
-        let awaited: Vec<&String> = late
-            .iter()
-            .filter(|(_, is_awaited)| **is_awaited)
-            .map(|(namespace, _)| namespace)
-            .collect();
-        if awaited.is_empty() {
-            return Ok(Ok(()));
-        }
-        Ok(Err(list_some(awaited)))
+    let is_outdated = |bundle: &PemSection| {
+        let lacks_successor = !bundle.blocks.contains(change.successor()) && !change.is_back;
+        bundle.trusts(change.retiring()) && (*phase == TrustPhase::Drop || lacks_successor)
     };
-    let waited = rotation
-        .cx
-        .wait()
-        .until(
-            "kube-root-ca.crt in all namespaces",
-            PAUSE,
-            supervise::START_LIMIT,
-            probe,
-            OperationError::new,
-        )
-        .await;
-    if rotation.cx.wait().is_cancelled() {
-        waited?;
-    }
+    let limit = supervise::START_LIMIT;
+    let late = publish_trust::wait_for_root_maps(&rotation.cx, &kube, limit, &is_outdated).await?;
 
-    let late = list_late_namespaces(&kube, change, *phase).await?;
     if late.is_empty() {
         return Ok(String::new());
     }
@@ -96,34 +71,6 @@ async fn publish_authorities(context: &AfterPhase) -> Result<String, OperationEr
     }
     rotation.cx.warn(None, format!("{message}: {advice}"));
     Ok(String::new())
-}
-
-/// Returns the namespaces whose copy of the CAs is out of date. The value is true if the controller
-/// manager can still update the copy, that is, if the ConfigMap is not immutable.
-async fn list_late_namespaces(
-    kube: &KubeClient,
-    change: &KeySuccession<'_>,
-    phase: TrustPhase,
-) -> Result<BTreeMap<String, bool>, OperationError> {
-    let is_outdated = |bundle: &PemSection| {
-        let lacks_successor = !bundle.blocks.contains(change.successor()) && !change.is_back;
-        bundle.trusts(change.retiring()) && (phase == TrustPhase::Drop || lacks_successor)
-    };
-    let mut late = BTreeMap::new();
-    kube.for_each_object(ROOT_MAPS, |map| {
-        let map = map.use_to_refuse_or_wait();
-        if parse_sections(to_text(&map["data"]["ca.crt"]).as_bytes())
-            .iter()
-            .any(is_outdated)
-        {
-            late.insert(
-                to_text(&map["metadata"]["namespace"]),
-                map["immutable"] != true,
-            );
-        }
-    })
-    .await?;
-    Ok(late)
 }
 
 async fn prove_ports(context: &AfterPhase) -> Result<String, OperationError> {

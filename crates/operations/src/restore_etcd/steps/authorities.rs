@@ -4,10 +4,18 @@
 use crate::restore_etcd::restore_context::RestoreContext;
 use kopsrun_backup::fingerprint::{history_path, parse_history};
 use kopsrun_cluster::machine::ComponentKind::ApiServer;
+use kopsrun_facts::certs::credential_file::PemSection;
 use kopsrun_facts::certs::host_credentials::HostCredentials;
+use kopsrun_facts::node;
+use kopsrun_journal::MessageLevel;
 use kopsrun_step_engine::step::StepDefinition;
+use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationError, groups, host_files};
-use kopsrun_steps::publish_trust::publish_authorities;
+use kopsrun_steps::publish_trust::{publish_authorities, wait_for_root_maps};
+use std::time::Duration;
+
+/// The time that the controller manager gets to take over the Lease in the set, and to write.
+const PUBLISH_LIMIT: Duration = Duration::from_secs(90);
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
     StepDefinition::once("authorities", run)
@@ -46,6 +54,37 @@ async fn run(restore: &RestoreContext) -> Result<String, OperationError> {
     match publish_authorities(&restore.cx, |block| retired.contains(&block.key_hash())).await {
         // If no CA was rotated, a failure to publish must not stop the restore.
         Err(why) if retired.is_empty() => Ok(why.message),
-        published => published.map(|()| String::new()),
+        Err(why) => Err(why),
+        Ok(()) if retired.is_empty() => Ok(String::new()),
+        Ok(()) => Box::pin(wait_for_controller(restore, &retired)).await,
     }
+}
+
+/// Waits until `kube-root-ca.crt` has none of the `retired` keys, so that new pods and the new
+/// backup don't get them. A failure is only a warning, because the restored cluster serves.
+async fn wait_for_controller(
+    restore: &RestoreContext,
+    retired: &[String],
+) -> Result<String, OperationError> {
+    let cx = &restore.cx;
+    let is_outdated = |bundle: &PemSection| {
+        let mut blocks = bundle.blocks.iter();
+        blocks.any(|block| retired.contains(&block.key_hash()))
+    };
+    let late = match node::open(&cx.site).await {
+        Ok(kube) => wait_for_root_maps(cx, &kube, PUBLISH_LIMIT, &is_outdated).await,
+        Err(why) => Err(why),
+    };
+
+    let text = match late {
+        Ok(late) if late.is_empty() => return Ok(String::new()),
+        Ok(late) => format!(
+            "kube-root-ca.crt still has a revoked CA in {}. If that lasts, delete that ConfigMap, and the controller manager writes it again",
+            list_some(late.keys())
+        ),
+        Err(why) if cx.wait().is_cancelled() => return Err(why),
+        Err(why) => format!("kube-root-ca.crt may still have a revoked CA: {why}"),
+    };
+    restore.note(MessageLevel::Warning, text);
+    Ok("kube-root-ca.crt may be outdated".to_owned())
 }
