@@ -4,6 +4,7 @@
 use super::{ClusterHost, ClusterState, PlanResult};
 use jiff::Timestamp;
 use kopsrun_backup::find_certificates::HostFile;
+use kopsrun_cluster::kube::BootstrapToken;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_facts::certs::credential_file::PemBlock;
 use kopsrun_facts::certs::host_credentials::{
@@ -38,6 +39,13 @@ impl ClusterState {
                 key_dependents::list_credential_objects(reader.kube().await?, &keys).await
             },
         )
+        .map(Vec::as_slice)
+    }
+
+    pub fn bootstrap_tokens(&self) -> PlanResult<&[BootstrapToken]> {
+        self.observe_secret(&["bootstrap_tokens"], async |reader| {
+            Ok(reader.kube().await?.list_bootstrap_tokens().await?)
+        })
         .map(Vec::as_slice)
     }
 

@@ -29,6 +29,7 @@ pub mod reconfigure;
 pub mod remove;
 pub mod remove_keys;
 pub mod restored_pods;
+pub mod restored_tokens;
 pub mod rolling;
 pub mod route;
 pub(crate) mod serving_certificate;

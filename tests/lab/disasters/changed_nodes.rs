@@ -50,9 +50,17 @@ fn a_rollback_keeps_the_newest_nodes_and_leaves_no_lock() {
     let lab = &cluster.lab;
     lab.sh("node4", "systemctl stop ask");
     lab.patiently(&["kubectl", "delete", "pod/web", "--ignore-not-found"]);
+
+    let tokens = ["bootstrap-token-kept00", "bootstrap-token-leaked"];
+    let system = "-n=kube-system";
+    for name in tokens {
+        let kind = "--type=bootstrap.kubernetes.io/token";
+        lab.patiently(&["kubectl", "create", "secret", "generic", name, system, kind]);
+    }
     lab.etcdctl("node1", &["put", "/kopsrun/lock", "an operation"]);
     let set = proven_set(lab);
     lab.etcdctl("node1", &["del", "/kopsrun/lock"]);
+    lab.patiently(&["kubectl", "delete", "secret", tokens[1], system]);
 
     // The removed worker is still in the inventory during the restore.
     let both = ["node1", "node2"];
@@ -69,6 +77,9 @@ fn a_rollback_keeps_the_newest_nodes_and_leaves_no_lock() {
     let field = "-o=jsonpath={.data.newer}";
     let newer = lab.patiently(&["kubectl", "get", config[0], config[1], field]);
     assert_eq!(newer.trim(), "kept");
+
+    let secrets = lab.patiently(&["kubectl", "get", "secrets", system, "-o=name"]);
+    assert_eq!(tokens.map(|name| secrets.contains(name)), [true, false]);
 
     let role = "node-role.kubernetes.io/control-plane";
     let names = "-o=jsonpath={.items[*].metadata.name}";

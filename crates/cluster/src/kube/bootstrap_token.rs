@@ -10,8 +10,9 @@ use k8s_openapi::api::certificates::v1::{
 use k8s_openapi::api::core::v1::Secret as Object;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kopsrun_safe_types::secret::Secret;
-use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
+use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
 use rand::RngExt;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use std::time::{Duration, Instant};
@@ -30,6 +31,34 @@ const TOKEN: &str = "bootstrap-token-";
 const SYSTEM: &str = "kube-system";
 /// The group that kubeadm allows to join.
 const JOINERS: &str = "system:bootstrappers:kubeadm:default-node-token";
+
+/// The Secret of a bootstrap token, without the token itself.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct BootstrapToken {
+    pub name: String,
+    /// It tells apart two tokens that had the same name, one after the other.
+    pub uid: Option<String>,
+    /// The etcd revision of the last write.
+    pub revision: Option<i64>,
+    pub expires: Option<Timestamp>,
+}
+
+impl BootstrapToken {
+    /// The type of the Secret.
+    pub const TYPE: &str = "bootstrap.kubernetes.io/token";
+
+    fn from_secret(object: Object) -> Self {
+        let expiration = object.data.as_ref().and_then(|data| data.get("expiration"));
+        let expires = expiration.and_then(|text| String::from_utf8_lossy(&text.0).parse().ok());
+        let version = object.metadata.resource_version;
+        Self {
+            name: object.metadata.name.unwrap_or_default(),
+            uid: object.metadata.uid,
+            revision: version.and_then(|version| version.parse().ok()),
+            expires,
+        }
+    }
+}
 
 impl KubeClient {
     /// Has the cluster sign a kubelet's certificate request, and returns the certificate. Both are
@@ -114,7 +143,7 @@ impl KubeClient {
         ];
         let object = Object {
             metadata: object_meta(&format!("{TOKEN}{id}")),
-            type_: Some("bootstrap.kubernetes.io/token".to_owned()),
+            type_: Some(BootstrapToken::TYPE.to_owned()),
             string_data: Some(texts.map(|(k, v)| (k.to_owned(), v.to_owned())).into()),
             ..Object::default()
         };
@@ -134,6 +163,33 @@ impl KubeClient {
         let name = format!("{TOKEN}{}", token_id(node));
         let params = DeleteParams::default();
         let deleted = self.call("delete the bootstrap token", || api.delete(&name, &params));
+        ignore_missing(deleted.await)
+    }
+
+    /// Lists the bootstrap tokens. Only those in `kube-system` are valid.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
+    pub async fn list_bootstrap_tokens(&self) -> Result<Vec<BootstrapToken>, KubeError> {
+        let api: Api<Object> = Api::namespaced(self.client.clone(), SYSTEM);
+        let params = ListParams::default().fields(&format!("type={}", BootstrapToken::TYPE));
+        let listed = self.call("list the bootstrap tokens", || api.list(&params));
+        let secrets = listed.await?.items.into_iter();
+        Ok(secrets.map(BootstrapToken::from_secret).collect())
+    }
+
+    /// Deletes this token, but never a later one with its name.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request. A missing token is no error.
+    pub async fn delete_bootstrap_token(&self, token: &BootstrapToken) -> Result<(), KubeError> {
+        let api: Api<Object> = Api::namespaced(self.client.clone(), SYSTEM);
+        let params = DeleteParams::default().preconditions(Preconditions {
+            uid: token.uid.clone(),
+            resource_version: None,
+        });
+        let name = &token.name;
+        let deleted = self.call("delete the bootstrap token", || api.delete(name, &params));
         ignore_missing(deleted.await)
     }
 }

@@ -21,6 +21,7 @@ mod temporary_account;
 mod tunnel_connector;
 mod written_by;
 
+pub use bootstrap_token::BootstrapToken;
 pub use error::KubeError;
 pub use event_recorder::{EventRecorder, NodeEvent};
 pub use k8s_openapi::api::coordination::v1::Lease;

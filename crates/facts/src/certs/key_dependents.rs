@@ -6,7 +6,7 @@ use crate::settings::{items, to_text};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
-use kopsrun_cluster::kube::KubeClient;
+use kopsrun_cluster::kube::{BootstrapToken, KubeClient};
 use kopsrun_safe_types::secret::Secret;
 use kopsrun_step_engine::OperationError;
 use serde_json::Value as Json;
@@ -37,7 +37,7 @@ const WITH_CREDENTIALS: [(&str, &str); 6] = [
 ];
 const SIGNING_REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 
-pub const BOOTSTRAP_TOKEN: &str = "bootstrap.kubernetes.io/token";
+pub const BOOTSTRAP_TOKEN: &str = BootstrapToken::TYPE;
 pub const ACCOUNT_TOKEN: &str = "kubernetes.io/service-account-token";
 
 /// A CA or a public service account key, and the one that takes its place.

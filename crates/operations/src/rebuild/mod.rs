@@ -138,6 +138,7 @@ impl Operation for RebuildOptions {
             contents,
             workload_timeout: self.workload_timeout.0,
             workloads: OnceLock::new(),
+            token_hints: OnceLock::new(),
             pods: Default::default(),
         });
         let seed = ClusterSeed {
@@ -206,6 +207,7 @@ impl Operation for RebuildOptions {
             rebuild.workloads.get().map_or("", String::as_str)
         ))
         .hints(advise_on_workers(rebuild, &facts.left_out))
+        .hints(rebuild.token_hints.get().cloned().unwrap_or_default())
         .hint(if rebuild.keeps_etcd() {
             "if the lost machines had volumes, restore them from their own backups"
         } else {

@@ -65,8 +65,7 @@ pub(super) fn decide(
         Ok(resets.collect::<Vec<String>>())
     } else {
         let mut latest = input.find_latest_data(&facts)?;
-        let newest = newest_nodes.as_ref();
-        latest.keeps_config_maps = newest.is_some_and(|newest| newest.config_maps.is_some());
+        latest.keeps_config_maps = newest_nodes.iter().any(|live| live.config_maps.is_some());
         changes.describe_changes(&latest, state)
     };
 
@@ -114,6 +113,7 @@ pub(super) fn decide(
 
     let notes = [
         loss_notes?,
+        restore.describe_tokens().into_iter().collect(),
         plan.notes,
         chosen.notes,
         data_notes,

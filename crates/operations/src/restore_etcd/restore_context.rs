@@ -7,7 +7,7 @@ use indexmap::IndexMap;
 use kopsrun_backup::{BackupSet, KnownCluster, PlainFile};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::etcd_settings::host_of;
-use kopsrun_cluster::kube::KubeClient;
+use kopsrun_cluster::kube::{BootstrapToken, KubeClient};
 use kopsrun_facts::connections::open_kube;
 use kopsrun_facts::etcd::etcd_service::read_instances;
 use kopsrun_facts::etcd::inspect_member_machine::DataDirState;
@@ -96,6 +96,17 @@ impl RestoreContext {
     pub(super) fn set_revision(&self) -> i64 {
         let snapshot = self.set.manifest.snapshot.as_ref();
         snapshot.map_or(0, |s| s.summary.revision)
+    }
+
+    /// Returns the bootstrap tokens from before the restore, or `None` if they are unknown.
+    pub(super) fn find_live_tokens(&self) -> Option<&[BootstrapToken]> {
+        self.newest_nodes.as_ref()?.tokens.as_deref()
+    }
+
+    /// Returns the plan's note on the bootstrap tokens, if the revoked ones are known.
+    pub(super) fn describe_tokens(&self) -> Option<String> {
+        let note = "bootstrap tokens that were deleted since the backup are deleted again";
+        self.find_live_tokens().is_some().then(|| note.to_owned())
     }
 
     /// Returns `None` if a restored member is at an address of the set.

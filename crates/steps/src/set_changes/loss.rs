@@ -5,7 +5,7 @@ use jiff::tz::Offset;
 use kopsrun_backup::BackupSet;
 use kopsrun_backup::snapshot::objects::ResourceDifference;
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult};
-use kopsrun_step_engine::wording::count_of;
+use kopsrun_step_engine::wording::{count_of, list_some};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -63,6 +63,7 @@ pub(super) fn describe_loss(
         let keys = state.keys_changed_since(set, &latest.serving_hosts);
         if let Ok(keys) = keys.attempt()? {
             notes.push(describe_objects(keys, manifest.has_kubernetes()));
+            notes.extend(describe_rights(keys));
             return Ok(notes);
         }
     }
@@ -116,6 +117,25 @@ pub(super) fn describe_objects(
         .map(|(resource, _)| resource.escape_debug().to_string())
         .collect();
     format!("{text} (most in {})", most.join(", "))
+}
+
+/// Names the bindings that were deleted since the set. They are not deleted again, because a
+/// rollback may be meant to bring them back.
+pub(super) fn describe_rights(
+    differences: &BTreeMap<String, ResourceDifference>,
+) -> Option<String> {
+    let resources = ["clusterrolebindings", "rolebindings"].into_iter();
+    let names: Vec<String> = resources
+        .filter_map(|resource| differences.get(resource))
+        .flat_map(|keys| &keys.removed)
+        .map(|key| {
+            key.trim_start_matches("/registry/")
+                .escape_debug()
+                .to_string()
+        })
+        .collect();
+    (!names.is_empty())
+        .then(|| format!("rights that were removed come back: {}", list_some(&names)))
 }
 
 /// Formats a time, with its date unless that is today.

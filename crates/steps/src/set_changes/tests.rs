@@ -101,6 +101,20 @@ fn objects_are_counted_without_those_that_always_change() {
 }
 
 #[test]
+fn a_binding_that_comes_back_is_named() {
+    let keys = ResourceDifference {
+        removed: vec!["/registry/rolebindings/shop/eve".to_owned()],
+        added: vec!["/registry/rolebindings/shop/bob".to_owned()],
+        ..ResourceDifference::default()
+    };
+    assert_eq!(
+        loss::describe_rights(&[("rolebindings".to_owned(), keys)].into()).as_deref(),
+        Some("rights that were removed come back: rolebindings/shop/eve")
+    );
+    assert_eq!(loss::describe_rights(&[].into()), None);
+}
+
+#[test]
 fn the_age_has_one_unit() {
     let format = |minutes: i64| {
         let now = Timestamp::from_second(minutes * 60).expect("a time");

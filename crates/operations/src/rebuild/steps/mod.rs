@@ -21,6 +21,7 @@ pub(super) use kopsrun_cluster::machine::layout::ETCD_DATA;
 use kopsrun_facts::node::{self, api};
 use kopsrun_facts::spec::ClusterSpec;
 use kopsrun_facts::urls;
+use kopsrun_step_engine::hint::OperatorHint;
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::{OperationError, PlanPart, RunContext, pause};
 use kopsrun_steps::restored_pods::PodComparison;
@@ -46,6 +47,8 @@ pub(crate) struct RebuildContext {
     pub(super) workload_timeout: Duration,
     /// A text that says how many pods are running, for the final report.
     pub(super) workloads: OnceLock<String>,
+    /// The hints on the bootstrap tokens of the set, for the final report.
+    pub(super) token_hints: OnceLock<Vec<OperatorHint>>,
     pub(super) pods: PodComparison,
 }
 

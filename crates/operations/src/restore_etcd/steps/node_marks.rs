@@ -5,6 +5,7 @@
 //! a Node is created here, before the kubelets restart. The kubelet then takes it over.
 //!
 //! The ConfigMaps that describe the machines are recorded and written together with the marks.
+//! Revoked bootstrap tokens are deleted at the same time.
 
 use super::config_maps::{read_live_maps, redirect_kubeadm, write_newest_maps};
 use crate::restore_etcd::COMMAND;
@@ -14,7 +15,9 @@ use jiff::Timestamp;
 use kopsrun_backup::BackupSet;
 use kopsrun_backup::snapshot::objects;
 use kopsrun_cluster::etcd::kube_object;
-use kopsrun_cluster::kube::{self, CORDON, ConfigMap, KubeClient, Node, NodeTaint, cordoned_by};
+use kopsrun_cluster::kube::{
+    self, BootstrapToken, CORDON, ConfigMap, KubeClient, Node, NodeTaint, cordoned_by,
+};
 use kopsrun_facts::fence::OUT_OF_SERVICE;
 use kopsrun_facts::machine::read_machine;
 use kopsrun_facts::node;
@@ -29,6 +32,7 @@ use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationError, groups, pause};
 use kopsrun_steps::labels_taints::{NodeMarks, ROLE, is_temporary};
 use kopsrun_steps::maintenance_cordon::is_maintenance_label;
+use kopsrun_steps::restored_tokens::delete_revoked_tokens;
 use kopsrun_steps::taints::retaint;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
@@ -46,6 +50,8 @@ pub(crate) struct NewestNodes {
     nodes: Vec<Node>,
     /// The ConfigMaps that describe the machines, or `None` if they could not be read.
     pub(crate) config_maps: Option<Vec<ConfigMap>>,
+    /// The bootstrap tokens, or `None` if they could not be read.
+    pub(crate) tokens: Option<Vec<BootstrapToken>>,
 }
 
 impl NewestNodes {
@@ -78,6 +84,7 @@ pub(crate) fn find_newest_nodes(
             read_at: state.now(),
             nodes: nodes.to_vec(),
             config_maps: read_live_maps(state)?,
+            tokens: state.bootstrap_tokens().attempt()?.ok().map(<[_]>::to_vec),
         }));
     }
 
@@ -107,7 +114,7 @@ async fn run(restore: &RestoreContext) -> Result<String, OperationError> {
     match connect_and_set(restore).await {
         Ok(result) => Ok(result),
         Err(why) => {
-            let text = format!("the newest roles, taints and ConfigMaps are not set yet: {why}");
+            let text = format!("roles, taints, ConfigMaps or tokens are not up to date yet: {why}");
             restore.note(MessageLevel::Warning, text);
             Ok("left to the last step".to_owned())
         }
@@ -126,10 +133,16 @@ async fn connect_and_set(restore: &RestoreContext) -> Result<String, OperationEr
     let Some(kube) = node::open_if_there(&restore.cx.site).await? else {
         return Ok("there is no API server".to_owned());
     };
+    // Secrets that can't be decrypted must not keep the marks from being set.
+    let revoked = match restore.find_live_tokens() {
+        Some(live) => delete_revoked_tokens(&restore.cx, &kube, &restore.set, live).await,
+        None => Ok(()),
+    };
+
     let nodes = kube.nodes().await?;
     set_marks(restore, &kube, &nodes).await?;
     redirect_kubeadm(restore, &kube).await?;
-    Ok(String::new())
+    revoked.map(|()| String::new())
 }
 
 /// Brings the `restored` nodes up to date. It writes only where something differs, and does not set
