@@ -321,6 +321,12 @@ impl SetManifest {
         files.find(open).map(FileName::as_str)
     }
 
+    /// Returns the revision of the snapshot, or 0 if the set has no snapshot.
+    pub fn revision(&self) -> i64 {
+        let snapshot = self.snapshot.as_ref();
+        snapshot.map_or(0, |snapshot| snapshot.summary.revision)
+    }
+
     /// Returns true if the snapshot has Kubernetes objects under the usual key prefix.
     pub fn has_kubernetes(&self) -> bool {
         let snapshot = self.snapshot.as_ref();

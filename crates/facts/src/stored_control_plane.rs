@@ -64,7 +64,7 @@ async fn list_addresses(etcd: &EtcdCluster) -> Result<BTreeSet<String>, Operatio
             names.push(node.name);
         }
     };
-    etcd.scan("/registry/minions/", add_name).await?;
+    etcd.scan(kube_object::NODES, add_name).await?;
 
     let mut addresses = BTreeSet::new();
     for name in names {

@@ -113,14 +113,15 @@ pub async fn wait_for_root_maps(
 ) -> Result<BTreeMap<String, bool>, OperationError> {
     let pause = Duration::from_secs(1);
     let mut wait = cx.wait().begin("kube-root-ca.crt in all namespaces");
-    while let Ok(mut late) = list_late_namespaces(kube, is_outdated).await {
-        late.retain(|_, is_awaited| *is_awaited);
-        if late.is_empty() || wait.duration() > limit {
-            break;
+    while let Ok(late) = list_late_namespaces(kube, is_outdated).await {
+        let awaited: Vec<&String> = late.keys().filter(|name| late[*name]).collect();
+        if awaited.is_empty() || wait.duration() > limit {
+            return Ok(late);
         }
-        let reason = list_some(late.keys());
-        wait.pause(pause, &reason).await?;
+        wait.pause(pause, &list_some(awaited)).await?;
     }
+
+    // The list has failed, perhaps because an API server restarts. It gets one more try.
     list_late_namespaces(kube, is_outdated).await
 }
 

@@ -20,10 +20,8 @@ async fn list_returned(
     set: &BackupSet,
     live: &[BootstrapToken],
 ) -> Result<Vec<BootstrapToken>, OperationError> {
-    let snapshot = set.manifest.snapshot.as_ref();
-    let set_revision = snapshot.map_or(0, |snapshot| snapshot.summary.revision);
     let mut tokens = kube.list_bootstrap_tokens().await?;
-    tokens.retain(|token| has_returned(token, set_revision, live));
+    tokens.retain(|token| has_returned(token, set.manifest.revision(), live));
     Ok(tokens)
 }
 

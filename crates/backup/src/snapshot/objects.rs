@@ -107,41 +107,12 @@ impl BoltVisitor for ObjectFinder<'_> {
 /// # Errors
 /// The file can't be read as a snapshot.
 pub fn read_prefix(path: &Path, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, BoltError> {
-    let mut reader = PrefixReader {
-        keys: false,
-        prefix,
-        found: BTreeMap::new(),
-    };
-    walk(path, &mut reader)?;
-    Ok(reader.found)
-}
-
-struct PrefixReader<'a> {
-    /// True while the bucket `key` is being read.
-    keys: bool,
-    prefix: &'a str,
-    found: BTreeMap<String, Vec<u8>>,
-}
-
-impl BoltVisitor for PrefixReader<'_> {
-    fn bucket(&mut self, name: &[u8]) {
-        self.keys = name == KEYS;
-    }
-
-    fn pair(&mut self, key: &[u8], value: &[u8]) -> Result<(), BoltError> {
-        if self.keys
-            && let Some(change) = read(key, value)?
-            && let Some(rest) = change.key.strip_prefix(self.prefix.as_bytes())
-        {
-            let name = String::from_utf8_lossy(rest).into_owned();
-            if change.deleted {
-                self.found.remove(&name);
-            } else {
-                self.found.insert(name, change.value()?.value);
-            }
-        }
-        Ok(())
-    }
+    let values = latest(path, prefix, |change| Ok(change.value()?.value))?;
+    let named = values.into_iter().map(|(key, value)| {
+        let name = String::from_utf8_lossy(&key[prefix.len()..]).into_owned();
+        (name, value)
+    });
+    Ok(named.collect())
 }
 
 /// The differences between two snapshots in one Kubernetes resource.
@@ -168,7 +139,10 @@ pub fn diff(
             .first_chunk::<16>()
             .copied())
     };
-    Ok(compare_keys(latest(first, hash)?, latest(second, hash)?))
+    Ok(compare_keys(
+        latest(first, "", hash)?,
+        latest(second, "", hash)?,
+    ))
 }
 
 /// Compares a snapshot with a later state of the same etcd. `now` maps each key of that state to
@@ -181,7 +155,7 @@ pub fn diff_revisions(
     now: BTreeMap<Vec<u8>, i64>,
 ) -> Result<BTreeMap<String, ResourceDifference>, BoltError> {
     Ok(compare_keys(
-        latest(path, |change| Ok(change.revision))?,
+        latest(path, "", |change| Ok(change.revision))?,
         now,
     ))
 }
@@ -209,10 +183,15 @@ fn compare_keys<T: PartialEq>(
 /// A function that returns what is compared in place of a key's value, such as a hash.
 type ValueDigest<T> = fn(&KeyChange<'_>) -> Result<T, BoltError>;
 
-/// Returns all keys that exist at the latest revision, each with its digest.
-fn latest<T>(path: &Path, digest: ValueDigest<T>) -> Result<BTreeMap<Vec<u8>, T>, BoltError> {
+/// Returns the keys with this `prefix` that exist at the latest revision, each with its digest.
+fn latest<T>(
+    path: &Path,
+    prefix: &str,
+    digest: ValueDigest<T>,
+) -> Result<BTreeMap<Vec<u8>, T>, BoltError> {
     let mut all = LatestKeys {
         keys: false,
+        prefix,
         digest,
         values: BTreeMap::new(),
     };
@@ -220,14 +199,15 @@ fn latest<T>(path: &Path, digest: ValueDigest<T>) -> Result<BTreeMap<Vec<u8>, T>
     Ok(all.values)
 }
 
-struct LatestKeys<T> {
+struct LatestKeys<'a, T> {
     /// True while the bucket `key` is being read.
     keys: bool,
+    prefix: &'a str,
     digest: ValueDigest<T>,
     values: BTreeMap<Vec<u8>, T>,
 }
 
-impl<T> BoltVisitor for LatestKeys<T> {
+impl<T> BoltVisitor for LatestKeys<'_, T> {
     fn bucket(&mut self, name: &[u8]) {
         self.keys = name == KEYS;
     }
@@ -236,6 +216,9 @@ impl<T> BoltVisitor for LatestKeys<T> {
         let Some(change) = (if self.keys { read(key, value)? } else { None }) else {
             return Ok(());
         };
+        if !change.key.starts_with(self.prefix.as_bytes()) {
+            return Ok(());
+        }
         if change.deleted {
             self.values.remove(&change.key);
             return Ok(());

@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 
 /// The key of a namespace that every cluster has from the start. Its UID identifies the cluster.
 pub const KUBE_SYSTEM: &str = "/registry/namespaces/kube-system";
+/// The prefix of the keys of Nodes, which Kubernetes once called minions.
+pub const NODES: &str = "/registry/minions/";
 
 const MAGIC: &[u8] = b"k8s\0";
 

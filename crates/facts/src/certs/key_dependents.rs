@@ -37,7 +37,6 @@ const WITH_CREDENTIALS: [(&str, &str); 6] = [
 ];
 const SIGNING_REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 
-pub const BOOTSTRAP_TOKEN: &str = BootstrapToken::TYPE;
 pub const ACCOUNT_TOKEN: &str = "kubernetes.io/service-account-token";
 
 /// A CA or a public service account key, and the one that takes its place.
@@ -157,7 +156,8 @@ pub async fn list_credential_objects(
                 .filter_map(|value| find_dependency(decode(value).expose(), keys))
                 .max();
             let secret_type = object["type"].as_str().unwrap_or_default();
-            if dependency.is_some() || [BOOTSTRAP_TOKEN, ACCOUNT_TOKEN].contains(&secret_type) {
+            if dependency.is_some() || [BootstrapToken::TYPE, ACCOUNT_TOKEN].contains(&secret_type)
+            {
                 found.push(CredentialObject {
                     kind,
                     name: name_object(&object),

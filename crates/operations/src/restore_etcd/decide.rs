@@ -6,7 +6,7 @@ use super::emptied_member::{find_emptied_revision, is_emptied_disk};
 use super::facts::{RestoreFacts, RestoreIntent};
 use super::new_address::list_silent_urls;
 use super::restore_context::RestoreContext;
-use super::steps::node_marks::NewestNodes;
+use super::steps::node_marks::NewestObjects;
 use super::{COMMAND, INTENT, RestoreEtcdOptions, RestoreFindings, lost_nodes, plan, steps};
 use kopsrun_backup::manifest::SnapshotManifest;
 use kopsrun_backup::{BackupSet, ClusterFingerprint, KnownCluster};
@@ -59,13 +59,13 @@ pub(super) fn decide(
 
     // An emptied cluster has no nodes, or only those that have registered without their marks.
     let is_live = facts.quorum.is_some() && !plan.running && facts.emptied_revision.is_none();
-    let newest_nodes = steps::node_marks::find_newest_nodes(set, is_live, state)?;
+    let newest_objects = steps::node_marks::find_newest_objects(set, is_live, state)?;
     let loss_notes = if plan.running {
-        let resets = newest_nodes.iter().map(NewestNodes::describe_reset);
+        let resets = newest_objects.iter().map(NewestObjects::describe_reset);
         Ok(resets.collect::<Vec<String>>())
     } else {
         let mut latest = input.find_latest_data(&facts)?;
-        latest.keeps_config_maps = newest_nodes.iter().any(|live| live.config_maps.is_some());
+        latest.keeps_config_maps = newest_objects.iter().any(|live| live.config_maps.is_some());
         changes.describe_changes(&latest, state)
     };
 
@@ -106,7 +106,7 @@ pub(super) fn decide(
         },
         verified: OnceLock::new(),
         pods: Default::default(),
-        newest_nodes,
+        newest_objects,
         health: OnceLock::new(),
     };
     restore.check_step_file(state)?;

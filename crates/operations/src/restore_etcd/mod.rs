@@ -94,7 +94,11 @@ impl Operation for RestoreEtcdOptions {
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         let part = PlanPart::new(facts.notes.clone(), steps::steps(&facts.context))
-            .with_intent(steps::node_marks::INTENT, None, &facts.context.newest_nodes)
+            .with_intent(
+                steps::node_marks::INTENT,
+                None,
+                &facts.context.newest_objects,
+            )
             .with_intent(INTENT, None, &facts.context.intent);
         Ok(OperationPlan::new(
             format!("Restore etcd from {}", self.set),
@@ -281,7 +285,7 @@ mod tests {
             },
             verified: std::sync::OnceLock::new(),
             pods: Default::default(),
-            newest_nodes: None,
+            newest_objects: None,
             health: std::sync::OnceLock::new(),
         };
 

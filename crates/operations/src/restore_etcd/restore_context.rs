@@ -58,8 +58,8 @@ pub(super) struct RestoreContext {
     /// The result text of the `verify` step, set once that step has succeeded.
     pub(super) verified: OnceLock<String>,
     pub(super) pods: PodComparison,
-    /// The nodes from before the restore, or `None` if Kubernetes could not be read then.
-    pub(super) newest_nodes: Option<super::steps::node_marks::NewestNodes>,
+    /// The objects from before the restore, or `None` if Kubernetes could not be read then.
+    pub(super) newest_objects: Option<super::steps::node_marks::NewestObjects>,
     /// The result of the `health` step. It stays empty in a cluster without Kubernetes.
     pub(super) health: OnceLock<super::steps::health::RestoredHealth>,
 }
@@ -92,15 +92,9 @@ impl RestoreContext {
         state.check_step_file(STEP_FILE, &host.name, &tags)
     }
 
-    /// Returns the revision of the backup set's snapshot, or 0 if it has no snapshot.
-    pub(super) fn set_revision(&self) -> i64 {
-        let snapshot = self.set.manifest.snapshot.as_ref();
-        snapshot.map_or(0, |s| s.summary.revision)
-    }
-
     /// Returns the bootstrap tokens from before the restore, or `None` if they are unknown.
     pub(super) fn find_live_tokens(&self) -> Option<&[BootstrapToken]> {
-        self.newest_nodes.as_ref()?.tokens.as_deref()
+        self.newest_objects.as_ref()?.tokens.as_deref()
     }
 
     /// Returns the plan's note on the bootstrap tokens, if the revoked ones are known.

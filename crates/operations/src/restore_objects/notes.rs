@@ -18,11 +18,7 @@ pub(super) fn list_notes(
     now: Timestamp,
 ) -> Vec<String> {
     let age = format_duration(now.duration_since(set.manifest.taken).as_secs_f64());
-    let end = set
-        .manifest
-        .snapshot
-        .as_ref()
-        .map_or(0, |snapshot| snapshot.summary.revision);
+    let end = set.manifest.revision();
     let source = if decisions
         .objects
         .iter()

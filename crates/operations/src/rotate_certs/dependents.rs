@@ -4,12 +4,11 @@ use super::RotationGoal;
 use super::context::RotateContext;
 use super::phase::{KeySuccession, TrustPhase};
 use jiff::Timestamp;
+use kopsrun_cluster::kube::BootstrapToken;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_facts::certs::credential_paths::NETWORK_DIRECTORIES;
 use kopsrun_facts::certs::host_credentials::HostCredentials;
-use kopsrun_facts::certs::key_dependents::{
-    ACCOUNT_TOKEN, BOOTSTRAP_TOKEN, RetiringKey, find_dependency,
-};
+use kopsrun_facts::certs::key_dependents::{ACCOUNT_TOKEN, RetiringKey, find_dependency};
 use kopsrun_facts::certs::rotation::KeyPurpose;
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::groups;
@@ -99,7 +98,7 @@ impl RotateContext {
             if let Some(text) = &object.dependency {
                 notes.push(format!("the {} {name} {text}", object.kind));
             }
-            if is_commit && object.secret_type == BOOTSTRAP_TOKEN {
+            if is_commit && object.secret_type == BootstrapToken::TYPE {
                 notes.push(format!("STAYS VALID, and can get a certificate for any node: the Secret {name}; delete it if it may have leaked"));
             }
             if object.secret_type == ACCOUNT_TOKEN && is_recent(object.created) {

@@ -48,7 +48,7 @@ pub(super) fn describe_loss(
         ),
     };
 
-    let archived = snapshot.map_or(0, |snapshot| snapshot.summary.revision);
+    let archived = manifest.revision();
     let mut has_count = false;
     if let Some((revision, place)) = &latest.revision
         && *revision > archived

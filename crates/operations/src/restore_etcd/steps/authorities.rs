@@ -6,7 +6,6 @@ use kopsrun_backup::fingerprint::{history_path, parse_history};
 use kopsrun_cluster::machine::ComponentKind::ApiServer;
 use kopsrun_facts::certs::credential_file::PemSection;
 use kopsrun_facts::certs::host_credentials::HostCredentials;
-use kopsrun_facts::node;
 use kopsrun_journal::MessageLevel;
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::wording::list_some;
@@ -71,8 +70,9 @@ async fn wait_for_controller(
         let mut blocks = bundle.blocks.iter();
         blocks.any(|block| retired.contains(&block.key_hash()))
     };
-    let late = match node::open(&cx.site).await {
-        Ok(kube) => wait_for_root_maps(cx, &kube, PUBLISH_LIMIT, &is_outdated).await,
+    let late = match restore.open_kube().await {
+        Ok(Some(kube)) => wait_for_root_maps(cx, kube, PUBLISH_LIMIT, &is_outdated).await,
+        Ok(None) => Err(OperationError::new("no API server was found")),
         Err(why) => Err(why),
     };
 

@@ -1,6 +1,6 @@
 //! The step that reads the nodes and workloads of the restored cluster, for the run's last line.
 
-use super::{config_maps, node_marks};
+use super::node_marks;
 use crate::restore_etcd::restore_context::{PAUSE, RestoreContext};
 use kopsrun_cluster::common_cause::shorten_list;
 use kopsrun_cluster::kube::{KubeClient, NODE_LEASES, Node, is_ready};
@@ -45,7 +45,7 @@ async fn run(restore: &RestoreContext) -> Result<String, OperationError> {
     if site.kubeconfig.is_none() && groups::control_plane_hosts(site).is_empty() {
         return Ok("the inventory has no control-plane host".to_owned());
     }
-    if !restore.set.manifest.has_kubernetes() && restore.newest_nodes.is_none() {
+    if !restore.set.manifest.has_kubernetes() && restore.newest_objects.is_none() {
         return Ok("the backup set has no Kubernetes objects".to_owned());
     }
 
@@ -58,14 +58,13 @@ async fn run(restore: &RestoreContext) -> Result<String, OperationError> {
         Ok((kube, nodes)) => {
             let token_hints = check_tokens(restore, &kube).await;
             // The earlier step may have failed, or a kubelet may have registered its node since.
-            node_marks::set_marks(restore, &kube, &nodes).await?;
-            config_maps::redirect_kubeadm(restore, &kube).await?;
+            node_marks::update_objects(restore, &kube, &nodes).await?;
             let mut health = wait_for_health(restore, &kube).await?;
             health.hints.extend(token_hints);
             health
         }
         // The marks must not be given up, because a fenced node may be among them.
-        Err(why) if restore.newest_nodes.is_some() => return Err(why),
+        Err(why) if restore.newest_objects.is_some() => return Err(why),
         Err(why) => RestoredHealth::from_failure(&why.message),
     };
     Ok(restore.health.get_or_init(|| health).summary.clone())
@@ -107,7 +106,7 @@ async fn read_health(
 ) -> Result<(RestoredHealth, bool), OperationError> {
     let nodes = kube.nodes().await?;
     let leases = kube.objects(NODE_LEASES).await?.use_to_refuse_or_wait();
-    let renewed = list_renewed(&leases.unwrap_or_default(), restore.set_revision());
+    let renewed = list_renewed(&leases.unwrap_or_default(), restore.set.manifest.revision());
     let (ready, unready): (Vec<Node>, Vec<Node>) = nodes
         .iter()
         .cloned()

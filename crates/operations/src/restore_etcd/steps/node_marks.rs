@@ -39,13 +39,13 @@ use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The file in the run record that holds the [`NewestNodes`], or `null` if they are unknown.
+/// The file in the run record that holds the [`NewestObjects`], or `null` if they are unknown.
 /// It also becomes `null` once the marks are set, because the operator may change them afterwards.
 pub(crate) const INTENT: &str = "nodes.json";
 
-/// The nodes as they were before the restore stopped Kubernetes.
+/// The objects that a restore must not set back, as they were before the restore stopped Kubernetes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct NewestNodes {
+pub(crate) struct NewestObjects {
     read_at: Timestamp,
     nodes: Vec<Node>,
     /// The ConfigMaps that describe the machines, or `None` if they could not be read.
@@ -54,7 +54,7 @@ pub(crate) struct NewestNodes {
     pub(crate) tokens: Option<Vec<BootstrapToken>>,
 }
 
-impl NewestNodes {
+impl NewestObjects {
     /// Returns the note for a resumed restore, whose cluster may have been changed by hand since.
     pub(crate) fn describe_reset(&self) -> String {
         let time = self.read_at.strftime("%Y-%m-%d %H:%M:%S UTC");
@@ -71,16 +71,16 @@ impl NewestNodes {
 
 /// Returns the live nodes if `is_live` is true and Kubernetes answers, or else those that an
 /// unfinished attempt has recorded. Returns `None` if no nodes newer than the set are known.
-pub(crate) fn find_newest_nodes(
+pub(crate) fn find_newest_objects(
     set: &BackupSet,
     is_live: bool,
     state: &ClusterState,
-) -> PlanResult<Option<NewestNodes>> {
+) -> PlanResult<Option<NewestObjects>> {
     if is_live
         && state.has_kubernetes().attempt()? == Ok(true)
         && let Ok(nodes) = state.nodes().attempt()?
     {
-        return Ok(Some(NewestNodes {
+        return Ok(Some(NewestObjects {
             read_at: state.now(),
             nodes: nodes.to_vec(),
             config_maps: read_live_maps(state)?,
@@ -90,15 +90,15 @@ pub(crate) fn find_newest_nodes(
 
     let recorded = state.read_input(&["restore_nodes"], |reader| {
         let cx = reader.require_run()?;
-        let found = cx.find_intent::<Option<NewestNodes>>(&[COMMAND], INTENT, |_| true)?;
+        let found = cx.find_intent::<Option<NewestObjects>>(&[COMMAND], INTENT, |_| true)?;
         Ok(found.and_then(|(_, nodes)| nodes))
     })?;
-    let is_newer = |newest: &NewestNodes| newest.read_at >= set.manifest.taken;
+    let is_newer = |newest: &NewestObjects| newest.read_at >= set.manifest.taken;
     Ok(recorded.clone().filter(is_newer))
 }
 
 pub(super) fn step(restore: &RestoreContext) -> StepDefinition<RestoreContext> {
-    let sentence = if restore.newest_nodes.is_some() {
+    let sentence = if restore.newest_objects.is_some() {
         "keep the roles, taints and cordons from before the restore, and delete the nodes that were removed since the backup"
     } else {
         "give control-plane nodes that are newer than the backup the role and the taint of the others"
@@ -140,21 +140,30 @@ async fn connect_and_set(restore: &RestoreContext) -> Result<String, OperationEr
     };
 
     let nodes = kube.nodes().await?;
-    set_marks(restore, &kube, &nodes).await?;
-    redirect_kubeadm(restore, &kube).await?;
+    update_objects(restore, &kube, &nodes).await?;
     revoked.map(|()| String::new())
+}
+
+/// Makes the `restored` nodes and the ConfigMaps describe the machines as they are now.
+pub(super) async fn update_objects(
+    restore: &RestoreContext,
+    kube: &KubeClient,
+    restored: &[Node],
+) -> Result<(), OperationError> {
+    set_marks(restore, kube, restored).await?;
+    redirect_kubeadm(restore, kube).await
 }
 
 /// Brings the `restored` nodes up to date. It writes only where something differs, and does not set
 /// the newest marks again after it has succeeded.
-pub(super) async fn set_marks(
+async fn set_marks(
     restore: &RestoreContext,
     kube: &KubeClient,
     restored: &[Node],
 ) -> Result<(), OperationError> {
     let site = &restore.cx.site;
     let mut hosts = groups::control_plane_hosts(site);
-    let Some(newest) = &restore.newest_nodes else {
+    let Some(newest) = &restore.newest_objects else {
         return copy_roles(restore, kube, restored, &hosts).await;
     };
     let run = &restore.cx.run;
@@ -196,7 +205,7 @@ async fn set_newest_marks(
     restore: &RestoreContext,
     kube: &KubeClient,
     restored: &[Node],
-    newest: &NewestNodes,
+    newest: &NewestObjects,
 ) -> Result<(), OperationError> {
     let site = &restore.cx.site;
     let stored = read_stored_nodes(restore).await?;
@@ -247,7 +256,7 @@ async fn read_stored_nodes(
     }
 
     let snapshot = Arc::clone(&restore.snapshot);
-    let read = move || objects::read_prefix(snapshot.path(), "/registry/minions/");
+    let read = move || objects::read_prefix(snapshot.path(), kube_object::NODES);
     let found = tokio::task::spawn_blocking(read).await;
     let found = found.map_err(|why| OperationError::new(why.to_string()))?;
     found.map_err(|why| OperationError::new(format!("the set's nodes can't be read: {why}")))

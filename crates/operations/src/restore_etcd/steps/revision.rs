@@ -31,7 +31,7 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
     }
 
     // A snapshot without keys has revision 0, and a read at 0 means the latest revision.
-    let past = restore.set_revision().max(1);
+    let past = restore.set.manifest.revision().max(1);
     Ok(if etcd.is_compacted(past).await? {
         StepCheck::Done(format!("revision {revision}, revision {past} is compacted"))
     } else {

@@ -55,7 +55,8 @@ async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
     remember(restore, &view)?;
     etcd.check_writes().await?;
     // The lock is one of the set's keys, so it must stay until they are counted.
-    etcd.delete_restored_lock(restore.set_revision()).await?;
+    etcd.delete_restored_lock(restore.set.manifest.revision())
+        .await?;
     restore.verified.get_or_init(|| sentence);
     Ok(())
 }
@@ -71,7 +72,7 @@ pub(super) fn check_key_count(
     };
     let restored_revision = match restore.intent.bump {
         Some(_) => restore.intent.revision,
-        None => restore.set_revision(),
+        None => restore.set.manifest.revision(),
     };
 
     // The end of a lease deletes keys, and raises the revision as each write does.
