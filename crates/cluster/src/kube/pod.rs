@@ -275,9 +275,12 @@ pub fn pod_is_ready(pod: &Pod) -> bool {
 }
 
 /// Returns true if this answer means "not now". 429 means that a PDB forbids the eviction, and 409
-/// that the pod has just changed. A pod with two PDBs gives 500.
+/// that the pod has just changed. A pod with two PDBs gives 500. A webhook may deny with any code,
+/// as Strimzi's Drain Cleaner does while it moves the pod itself.
 fn is_eviction_blocked(code: u16, message: &str) -> bool {
-    matches!(code, 409 | 429) || code == 500 && message.contains("PodDisruptionBudget")
+    matches!(code, 409 | 429)
+        || code == 500 && message.contains("PodDisruptionBudget")
+        || message.starts_with("admission webhook ") && message.contains("denied the request")
 }
 
 fn namespace_and_name(pod: &Pod) -> (&str, &str) {
@@ -313,6 +316,14 @@ mod tests {
     use kube::Client;
     use kube::client::Body;
     use std::convert::Infallible;
+
+    #[test]
+    fn a_webhooks_denial_is_asked_again() {
+        let denial = r#"admission webhook "drain.example.com" denied the request: not yet"#;
+        assert!(is_eviction_blocked(500, denial));
+        assert!(is_eviction_blocked(400, denial));
+        assert!(!is_eviction_blocked(403, "pods is forbidden"));
+    }
 
     /// KubeKey drains with `--disable-eviction`, which deletes pods without regard to their PDBs.
     #[tokio::test]
