@@ -27,6 +27,10 @@ const NAMESPACES_AT_ONCE: usize = 4;
 struct ReplicaCount {
     ready: u64,
     desired: u64,
+    /// True if an operator keeps the pods running. Their desired number is then unknown, so the
+    /// number at the start of a run stands for it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_of_operator: bool,
     /// The reason why one of the pods is not Ready.
     #[serde(skip)]
     reason: Option<String>,
@@ -41,6 +45,16 @@ struct ReplicaCount {
 impl ReplicaCount {
     fn count_missing(&self) -> u64 {
         self.desired.saturating_sub(self.ready)
+    }
+
+    /// Returns `None` if no Ready pod was lost since `then`, or only by scaling down.
+    fn describe_loss(&self, name: &str, then: &Self) -> Option<String> {
+        let mut now = self.clone();
+        if then.is_of_operator {
+            now.desired = now.desired.max(then.desired);
+        }
+        (now.ready < then.ready && now.count_missing() > then.count_missing())
+            .then(|| now.describe(name, Some(then.ready)))
     }
 
     fn describe(&self, name: &str, before: Option<u64>) -> String {
@@ -155,6 +169,7 @@ impl WorkloadSet {
 
         let count = self.counts.entry(name).or_default();
         count.desired += 1;
+        count.is_of_operator |= is_of_operator(pod);
         count.unschedulable += u64::from(is_unschedulable(pod));
         // The pods of a failed node may still be reported as Ready for minutes.
         match node_of(pod).filter(|name| !ready_nodes.contains(name)) {
@@ -180,10 +195,21 @@ impl WorkloadSet {
     pub fn find_regressions(&self, before: &Self) -> BTreeMap<String, String> {
         let worse = self.counts.iter().filter_map(|(name, now)| {
             let then = before.counts.get(name)?;
-            (now.ready < then.ready && now.count_missing() > then.count_missing())
-                .then(|| (name.clone(), now.describe(name, Some(then.ready))))
+            Some((name.clone(), now.describe_loss(name, then)?))
         });
         worse.collect()
+    }
+
+    /// Returns a message for each workload of an operator that had Ready pods `before`, and has no
+    /// pod now. It may have been deleted, so that counts only right after an eviction of its pods.
+    pub fn find_vanished(&self, before: &Self) -> BTreeMap<String, String> {
+        let counts = before.counts.iter();
+        let gone = counts.filter(|(name, _)| !self.counts.contains_key(*name));
+        let losses = gone.filter_map(|(name, then)| {
+            let loss = ReplicaCount::default().describe_loss(name, then)?;
+            Some((name.clone(), loss))
+        });
+        losses.collect()
     }
 
     /// Returns a message for each workload that has fewer Ready pods than desired, by name.
@@ -252,6 +278,19 @@ impl WorkloadSet {
             self.counts.insert(name, then);
         }
     }
+}
+
+/// Returns true if the pod is meant to run for good, and its controller is not one of Kubernetes.
+/// The pods of workflows and CI runners end by themselves, and have another restart policy.
+fn is_of_operator(pod: &Pod) -> bool {
+    let policy = pod
+        .spec
+        .as_ref()
+        .and_then(|one| one.restart_policy.as_deref());
+    let mut owners = pod.metadata.owner_references.iter().flatten();
+    let owner = owners.find(|owner| owner.controller == Some(true));
+    policy.is_none_or(|policy| policy == "Always")
+        && owner.is_some_and(|owner| !["v1", "apps/v1"].contains(&owner.api_version.as_str()))
 }
 
 fn list_ready_nodes(nodes: &[Node]) -> BTreeSet<&str> {
@@ -449,6 +488,34 @@ mod tests {
                 .is_empty(),
             "deleted"
         );
+    }
+
+    #[test]
+    fn a_missing_pod_of_an_operator_is_not_scaled_down() {
+        let count_instances = |ready: usize, policy: &str| {
+            let mut pod = make_pod("db", "a", json!({ "restartPolicy": policy }));
+            for owner in pod.metadata.owner_references.iter_mut().flatten() {
+                owner.api_version = "postgresql.cnpg.io/v1".to_owned();
+                owner.kind = "Cluster".to_owned();
+            }
+            let nodes = [make_node("a", json!({}))];
+            WorkloadSet::count_pods(&vec![pod; ready], &BTreeMap::new(), &nodes)
+        };
+
+        let before = count_instances(3, "Always");
+        assert_eq!(
+            count_instances(2, "Always").find_regressions(&before)["Cluster default/db"],
+            "Cluster default/db has 2 of 3 pods Ready (3 before): a pod was not created"
+        );
+        assert_eq!(WorkloadSet::default().find_vanished(&before).len(), 1);
+        assert!(
+            WorkloadSet::default()
+                .find_vanished(&count(2, 2))
+                .is_empty()
+        );
+
+        let tasks = count_instances(2, "Never").find_regressions(&count_instances(3, "Never"));
+        assert!(tasks.is_empty());
     }
 
     #[test]

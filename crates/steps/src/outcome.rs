@@ -510,8 +510,9 @@ pub(crate) async fn wait_for_workloads(
 
     let find_worse = async |names: &BTreeSet<String>| {
         let now = WorkloadSet::read(kube, &kube.nodes().await?, Some(names)).await?;
-        let mut worse = now.find_regressions(&baseline.workloads).into_iter();
-        Ok::<_, OperationError>(worse.find(|(name, _)| names.contains(name)))
+        let mut worse = now.find_regressions(&baseline.workloads);
+        worse.extend(now.find_vanished(&baseline.workloads));
+        Ok::<_, OperationError>(worse.into_iter().find(|(name, _)| names.contains(name)))
     };
     // While waiting for one workload, check it first, to avoid listing pods in other namespaces.
     let awaited = Mutex::new(None::<String>);
