@@ -5,6 +5,7 @@ use crate::step_engine::hooks::HookFiles;
 use crate::steps::drain::DrainSettings;
 use crate::steps::readiness;
 use clap::Args;
+use kopsrun_health::prometheus::CRITICAL_ALERTS;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -78,6 +79,14 @@ pub(crate) struct DrainFlags {
         hide_default_value = true
     )]
     selector: String,
+    /// Prometheus server to check before each node
+    ///
+    /// No node is taken out of service while --gate-query returns a result.
+    #[arg(help_heading = "Drain", long, value_name = "URL")]
+    gate: Option<String>,
+    /// PromQL query for --gate
+    #[arg(help_heading = "Drain", long, value_name = "PROMQL", requires = "gate", default_value = CRITICAL_ALERTS)]
+    gate_query: String,
     /// Continue even if other tools or people are working on the nodes
     ///
     /// This applies to kured, system-upgrade-controller, Cluster API, and nodes that someone else has cordoned.
@@ -98,6 +107,7 @@ impl DrainFlags {
             timeout: self.drain_timeout,
             selector: self.selector.clone(),
             allow_downtime: self.allow_downtime,
+            gate: self.gate.clone().map(|url| (url, self.gate_query.clone())),
         }
     }
 }

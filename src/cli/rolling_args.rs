@@ -12,7 +12,6 @@ use crate::step_engine::RunMode;
 use crate::step_engine::cluster_site::ClusterSite;
 use crate::steps::rolling::RollingOptions;
 use clap::Args;
-use kopsrun_health::prometheus::CRITICAL_ALERTS;
 use kopsrun_health::window::WeeklyHours;
 use std::time::Duration;
 
@@ -39,14 +38,6 @@ pub(crate) struct RollingArgs {
     /// Example: 'sat-sun 01:00-05:00 Europe/Berlin'.
     #[arg(long, value_name = "HOURS")]
     window: Option<WeeklyHours>,
-    /// Prometheus server to check before each node
-    ///
-    /// No work on a node is started while --gate-query returns a result.
-    #[arg(long, value_name = "URL")]
-    gate: Option<String>,
-    /// PromQL query for --gate
-    #[arg(long, value_name = "PROMQL", requires = "gate", default_value = CRITICAL_ALERTS)]
-    gate_query: String,
     /// Ask for confirmation before each node
     #[arg(long = "confirm-each")]
     confirm_each: bool,
@@ -82,7 +73,6 @@ impl RollingArgs {
         Ok(RollingOptions {
             hosts: chosen.hosts.iter().map(ToString::to_string).collect(),
             window: self.window.clone(),
-            gate: self.gate.clone().map(|url| (url, self.gate_query.clone())),
             drain: self.draining.settings(),
             budget: DisruptionLimit {
                 total: self.max_unavailable,

@@ -350,6 +350,8 @@ fn only_parsers_make_trusted_text() {
         "language/src/template/templar.rs",
         "language/src/template/template_vars.rs",
         "runner/src/actions/template.rs",
+        // Parses the built-in rules and those of the inventory. They see one object, as data, and no other variable.
+        "facts/src/data_copies/rules.rs",
         // They check the mark of the text first.
         "language/src/template/filters/nested_values.rs",
         "language/src/template/lookups/gather.rs",

@@ -111,36 +111,53 @@ fn version_path(api_version: &str) -> String {
 /// Returns the resources that can be listed, with the preferred version of each group first. A
 /// version whose aggregated API server does not answer is left out.
 pub async fn list_resources(kube: &KubeClient) -> Result<Vec<ServedResource>, OperationError> {
+    list_group_resources(kube, None).await
+}
+
+/// Like [`list_resources`], but with `only` just for those API groups. The core group is `""`.
+pub(crate) async fn list_group_resources(
+    kube: &KubeClient,
+    only: Option<&[&str]>,
+) -> Result<Vec<ServedResource>, OperationError> {
     let groups = kube.object("/apis").await?.unwrap_or_default();
     let versions = items(&groups["groups"]).flat_map(|group| items(&group["versions"]));
-    let versions = versions.filter_map(|version| version["groupVersion"].as_str());
-    let versions = ["v1"]
-        .into_iter()
-        .chain(versions.filter(|text| text.split('/').all(is_plain)));
+    let mut versions: Vec<&str> = versions
+        .filter_map(|version| version["groupVersion"].as_str())
+        .collect();
+    versions.insert(0, "v1");
 
-    let reads = versions.map(async |version| {
-        let list = match kube.object(&version_path(version)).await {
-            Err(why) if why.code() == 503 => Json::Null,
-            answer => answer?.unwrap_or_default(),
-        };
-        let listable = items(&list["resources"])
-            .filter(|entry| items(&entry["verbs"]).any(|verb| verb == "list"));
-        let resource = |entry: &Json| {
-            Some(ServedResource {
-                api_version: version.to_owned(),
-                plural: entry["name"]
-                    .as_str()
-                    .filter(|name| is_plain(name))?
-                    .to_owned(),
-                kind: entry["kind"].as_str()?.to_owned(),
-                is_namespaced: entry["namespaced"] == true,
-                short_names: items(&entry["shortNames"]).map(to_text).collect(),
-            })
-        };
-        Ok::<_, OperationError>(listable.filter_map(resource).collect::<Vec<_>>())
-    });
-    let reads: Vec<_> = reads.collect();
-
+    let mut reads = Vec::new();
+    for version in versions {
+        let group = version.rsplit_once('/').map_or("", |parts| parts.0);
+        if version.split('/').all(is_plain) && only.is_none_or(|only| only.contains(&group)) {
+            reads.push(list_version_resources(kube, version));
+        }
+    }
     let all: Vec<_> = stream::iter(reads).buffered(AT_ONCE).collect().await;
     Ok(all.into_iter().collect::<Result<Vec<_>, _>>()?.concat())
+}
+
+async fn list_version_resources(
+    kube: &KubeClient,
+    version: &str,
+) -> Result<Vec<ServedResource>, OperationError> {
+    let list = match kube.object(&version_path(version)).await {
+        Err(why) if why.code() == 503 => Json::Null,
+        answer => answer?.unwrap_or_default(),
+    };
+    let listable =
+        items(&list["resources"]).filter(|entry| items(&entry["verbs"]).any(|verb| verb == "list"));
+    let resource = |entry: &Json| {
+        Some(ServedResource {
+            api_version: version.to_owned(),
+            plural: entry["name"]
+                .as_str()
+                .filter(|name| is_plain(name))?
+                .to_owned(),
+            kind: entry["kind"].as_str()?.to_owned(),
+            is_namespaced: entry["namespaced"] == true,
+            short_names: items(&entry["shortNames"]).map(to_text).collect(),
+        })
+    };
+    Ok(listable.filter_map(resource).collect())
 }

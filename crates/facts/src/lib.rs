@@ -23,6 +23,7 @@ pub mod control_plane;
 pub mod controllers;
 pub mod copy_binary;
 pub mod creation;
+pub mod data_copies;
 pub mod deprecated_apis;
 pub mod encryption;
 pub mod encryption_faults;

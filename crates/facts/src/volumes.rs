@@ -30,6 +30,14 @@ pub struct LocalVolume {
     pub workloads: BTreeSet<String>,
 }
 
+impl LocalVolume {
+    /// Returns the claim as `namespace/name`, or `None` if the volume has none.
+    pub fn name_claim(&self) -> Option<String> {
+        let (namespace, name) = self.claim.as_ref()?;
+        Some(format!("{namespace}/{name}"))
+    }
+}
+
 impl ClaimedVolumes {
     pub async fn read(kube: &KubeClient) -> Result<Self, OperationError> {
         let mut all = Vec::new();

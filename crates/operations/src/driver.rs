@@ -10,6 +10,7 @@ use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use kopsrun_step_engine::{
     OperationError, OperationPlan, RunContext, StepsEnd, overtaken, playbook_path, shown_plan,
 };
+use kopsrun_steps::data_gate;
 use kopsrun_steps::outcome::{self, ClusterWatch, NOT_WATCHED};
 use tracing::Instrument;
 
@@ -68,6 +69,13 @@ async fn execute_locked<O: Operation>(
     if !plan.part.planned.is_empty() {
         if cx.mode.plan_only {
             return Ok(operation.report_plan());
+        }
+        // A copy that fails while the question waits must not count as missing from the start.
+        if !cx.mode.yes
+            && let Some(watch) = &watch
+        {
+            let record = data_gate::record_baseline(cx, watch.kube(), operation.command(), &[]);
+            Box::pin(record).await?;
         }
         confirm_plan(cx, &plan).await?;
     }

@@ -3,6 +3,7 @@
 use super::{ClusterState, PlanChecks, PlanResult, StateReader};
 use kopsrun_cluster::kube::{DisruptionBudget, Pod, Redacted};
 use kopsrun_facts::admission::{self, AdmissionFault};
+use kopsrun_facts::data_copies::ApplicationData;
 use kopsrun_facts::kubeadm_add_ons::AddOnState;
 use kopsrun_facts::leaving_pods::{FragilePods, LeavingPods, PodSurroundings};
 use kopsrun_facts::pod_census::PodCensus;
@@ -162,6 +163,13 @@ impl ClusterState {
             admission::find_fault(reader.kube().await?, &pod).await
         })
         .map(Option::as_ref)
+    }
+
+    /// Returns the applications' data sets with their copies.
+    pub fn data_copies(&self) -> PlanResult<&ApplicationData> {
+        self.observe(&["data_copies"], async |reader| {
+            ApplicationData::read(&reader.site, reader.kube().await?).await
+        })
     }
 
     pub fn budgets(&self) -> PlanResult<&[DisruptionBudget]> {

@@ -52,6 +52,8 @@ pub struct PlanEffects {
     pub new_control_plane_hosts: Vec<String>,
     /// Workloads whose downtime the operator has agreed to.
     pub stranded_workloads: Vec<String>,
+    /// The keys of the data sets that lose a copy, so that their rebuild is not waited for.
+    pub reduced_data: Vec<String>,
     /// Hints for the final report.
     pub left_to_do: Vec<String>,
     /// True if Kubernetes was down when the plan was made. Only the driver sets it.
@@ -147,6 +149,7 @@ impl PlanPart {
             .new_control_plane_hosts
             .extend(more.new_control_plane_hosts);
         effects.stranded_workloads.extend(more.stranded_workloads);
+        effects.reduced_data.extend(more.reduced_data);
         effects.left_to_do.extend(more.left_to_do);
         self
     }

@@ -185,7 +185,9 @@ define_variables! {
         INVENTORY_DIR: String = "inventory_dir";
         IP: String = "ip";
         IP6: String = "ip6";
+        KOPSRUN_COPY_RULES: Json = "kopsrun_copy_rules";
         KOPSRUN_HOST_KEY: String = "kopsrun_host_key";
+        KOPSRUN_IGNORED_COPIES: Json = "kopsrun_ignored_copies";
         KOPSRUN_KEEP_NODE_SETTINGS: bool = "kopsrun_keep_node_settings";
         KOPSRUN_PROBE_IMAGE: String = "kopsrun_probe_image";
         KOPSRUN_RESTART_SERVICES: Json = "kopsrun_restart_services";

@@ -7,6 +7,7 @@ pub mod change_settings;
 pub(crate) mod closed_ports;
 pub mod create;
 pub mod credentials;
+pub mod data_gate;
 pub mod drain;
 pub mod fence;
 pub mod host_key;

@@ -1,9 +1,10 @@
 //! Checks the cluster's health before the first change and after the last one. The driver does this
 //! itself, whatever the steps have reported.
 
+use crate::data_gate::{self, AwaitedData, MAX_BASELINE_AGE};
 use crate::drain::advise_downtime;
 use futures::future::join_all;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use kopsrun_cluster::common_cause::shorten_list;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::{KubeClient, KubeError, cordoned_by, is_ready};
@@ -30,8 +31,6 @@ use tokio::time::timeout;
 
 /// The name of the file in which a run stores its [`WorkloadBaseline`].
 const BASELINE: &str = "workloads.json";
-/// The age at which the baseline of an earlier attempt is ignored.
-const MAX_BASELINE_AGE: SignedDuration = SignedDuration::from_hours(24);
 /// The time that the cluster may take after the last step to be as healthy as before.
 const HEALTHY_LIMIT: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_secs(1);
@@ -227,9 +226,11 @@ impl<'a> ClusterWatch<'a> {
     ) -> Result<ClusterHealth, OperationStop> {
         let servers = groups::servers(&self.cx.site);
         let read = async {
-            Ok(self
-                .read_health(&self.kube, &servers, CONNECT_LIMIT)
-                .await?)
+            let (health, ()) = tokio::try_join!(
+                self.read_health(&self.kube, &servers, CONNECT_LIMIT),
+                data_gate::record_baseline(self.cx, &self.kube, command, &effects.reduced_data)
+            )?;
+            Ok(health)
         };
         let mut health = self.cx.read_before_steps(Box::pin(read)).await?;
 
@@ -316,6 +317,35 @@ impl<'a> ClusterWatch<'a> {
         })
     }
 
+    /// Opens a new client, because the first may know only removed hosts, and an old certificate.
+    async fn connect_again(&self, effects: &PlanEffects) -> Result<KubeClient, OperationError> {
+        let mut hosts = groups::control_plane_hosts(&self.cx.site);
+        hosts.retain(|host| !effects.retired_hosts.contains(host));
+        hosts.extend(effects.new_control_plane_hosts.iter().cloned());
+        let kube = open_kube(&self.cx.site, hosts).await?;
+        kube.ok_or_else(|| OperationError::new("no control-plane host answers"))
+    }
+
+    /// Waits for the rebuilds that the last nodes have caused. The next command would take data
+    /// that are still being rebuilt for unhealthy from the start, and would not wait for them.
+    async fn wait_for_rebuilds(&self, effects: &PlanEffects) -> Result<(), OperationError> {
+        if !data_gate::has_baseline(self.cx) {
+            return Ok(());
+        }
+        let probe = async || Ok(self.connect_again(effects).await.map_err(|why| why.message));
+        let wait = self.cx.wait();
+        let kube = wait
+            .until(
+                "an API server",
+                PAUSE,
+                HEALTHY_LIMIT,
+                probe,
+                OperationError::new,
+            )
+            .await?;
+        data_gate::wait_for_copies(self.cx, &kube, AwaitedData::Touched).await
+    }
+
     /// Reads the cluster's health once. Returns the regressions, and then all other problems.
     async fn compare_once(
         &self,
@@ -323,13 +353,7 @@ impl<'a> ClusterWatch<'a> {
         effects: &PlanEffects,
     ) -> (Vec<String>, Vec<String>) {
         let read = async {
-            let mut control_plane_hosts = groups::control_plane_hosts(&self.cx.site);
-            control_plane_hosts.retain(|host| !effects.retired_hosts.contains(host));
-            control_plane_hosts.extend(effects.new_control_plane_hosts.iter().cloned());
-            // Connect again: the first client may know only removed hosts, and an old certificate.
-            let kube = open_kube(&self.cx.site, control_plane_hosts).await?;
-            let kube = kube.ok_or_else(|| OperationError::new("no control-plane host answers"))?;
-
+            let kube = self.connect_again(effects).await?;
             let mut servers: Vec<_> = before
                 .components
                 .iter()
@@ -377,6 +401,16 @@ impl<'a> ClusterWatch<'a> {
             let (worse, _) = self.compare_once(&before, &effects).await;
             return report
                 .hints(shorten_list(worse).map(|line| format!("worse than before: {line}")));
+        }
+
+        if let Err(mut why) = Box::pin(self.wait_for_rebuilds(effects)).await {
+            if self.cx.stop.is_cancelled() {
+                "all steps are done, but data may still be less safe than at the start"
+                    .clone_into(&mut why.message);
+                return OperationReport::from_interruption(why).hints(report.next);
+            }
+            why.message = format!("all steps are done, but {}", why.message);
+            return OperationReport::failed(why).hints(report.next);
         }
 
         let mut wait = self.cx.wait().begin("the cluster to be as it was");

@@ -1,6 +1,8 @@
 //! "Done" means that the applications run: faults that sleep, volumes, wrong inventories, old records, expired certificates.
 //! Needs root and the lab.
 
+mod copies;
+
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::machines::kubernetes::{KubeCluster, NEW, OLD, ONE_PLANE, PLANES};
 use crate::machines::{FinishedCommand, TestLab, finish};

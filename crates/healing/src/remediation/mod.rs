@@ -18,13 +18,17 @@ use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::kube::{Node, NodeCordon, NodeTaint, cordoned_by, is_ready, system_info};
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_facts::controllers;
+use kopsrun_facts::data_copies::ApplicationData;
 use kopsrun_facts::etcd::host_members;
 use kopsrun_facts::etcd::status;
 use kopsrun_facts::fence::describe_machine;
 use kopsrun_facts::node::parse_labels as written;
 use kopsrun_journal::NullSink;
 use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::variables::KOPSRUN_IGNORED_COPIES;
+use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationError, WaitControl};
+use kopsrun_steps::data_gate;
 use kopsrun_steps::taints::retaint;
 use kopsrun_steps::{drain, members};
 use replace_machine::retry_until_stored;
@@ -112,7 +116,8 @@ impl Remediator {
         why.complete_hints(&self.site.hint_completer).to_line()
     }
 
-    /// Checks for a pause, a closed maintenance window or an uncordon that came after the guards.
+    /// Checks for a pause, a closed maintenance window or an uncordon that came after the guards,
+    /// and for data that need the node.
     /// Call it right before a point of no return. Returns `None` if the action may continue.
     async fn find_objection(
         &self,
@@ -131,6 +136,13 @@ impl Remediator {
             return Some(ActionResult::Deferred(why));
         }
 
+        // A drain asks once, at its start: its own evictions take copies away.
+        if kind != StepKind::Isolate
+            && let Some(objection) = self.find_needed_copy(sick_node, kind).await
+        {
+            return Some(objection);
+        }
+
         let node = match self.healing_store.kube.node(sick_node.name).await {
             Ok(node) => node?,
             Err(error) => return Some(ActionResult::Deferred(error.to_string())),
@@ -142,6 +154,37 @@ impl Remediator {
             .is_some_and(|created| created.0 > record.since);
         (record.ours.cordon && !is_new && cordoned_by(&node).is_none())
             .then_some(ActionResult::Vetoed)
+    }
+
+    /// Returns `Deferred` if the action would destroy a last copy of an application's data, or would
+    /// stop the only copy from which the missing ones can be rebuilt.
+    async fn find_needed_copy(
+        &self,
+        sick_node: &RemediationTarget<'_>,
+        kind: StepKind,
+    ) -> Option<ActionResult> {
+        let why = self.check_copies(sick_node.name, kind).await.err()?;
+        Some(ActionResult::Deferred(format!(
+            "{}; to go on at the risk of these data, name them in `{KOPSRUN_IGNORED_COPIES}`",
+            why.message
+        )))
+    }
+
+    async fn check_copies(&self, name: &str, kind: StepKind) -> Result<(), OperationError> {
+        let kube = &self.healing_store.kube;
+        if kind == StepKind::Replace {
+            return data_gate::check_last_copies(&self.site, kube, name).await;
+        }
+
+        let data = ApplicationData::read(&self.site, kube).await?;
+        let sets = data.list_rebuilt_from(name);
+        if sets.is_empty() {
+            return Ok(());
+        }
+        Err(OperationError::new(format!(
+            "only {name} has a healthy copy: {}",
+            list_some(sets.iter().map(|set| set.describe()))
+        )))
     }
 
     /// Returns `Deferred` if healing of the node is paused, and also if the pauses can't be read,
@@ -207,6 +250,10 @@ impl Remediator {
         sick_node: &RemediationTarget<'_>,
         wanted: &HealDrainSettings,
     ) -> Result<ActionResult, OperationError> {
+        if let Some(objection) = self.find_needed_copy(sick_node, StepKind::Isolate).await {
+            return Ok(objection);
+        }
+
         let kube = &self.healing_store.kube;
         let settings = drain::DrainSettings {
             emptydir: wanted.delete_emptydir_data,

@@ -13,7 +13,6 @@ use crate::child_run::{self, ChildRun};
 use crate::configure::ConfigureOptions;
 use crate::rotate_secrets::RotateOptions;
 use crate::upgrade::UpgradeOptions;
-use jiff::Timestamp;
 use kopsrun_facts::configuration::CLUSTER;
 use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::controllers;
@@ -24,6 +23,7 @@ use kopsrun_state::StateReader;
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::{OperationError, OperationPlan, PlanPart, RunContext, StepsEnd};
+use kopsrun_steps::data_gate::{self, AwaitedData};
 use kopsrun_steps::lock_cluster;
 use kopsrun_steps::remove::{RemoveGoal, RemoveOptions};
 use kopsrun_steps::rolling::RollingOptions;
@@ -261,6 +261,23 @@ impl ApplyContext {
         })
     }
 
+    /// Waits until the data on these hosts are as safe as before the first removal. Each removal
+    /// has its own start, so it would not wait for the rebuilds that the one before has caused.
+    async fn wait_for_copies(&self, hosts: &[String]) -> Result<(), OperationError> {
+        let cx = &self.cx;
+        let kube = cx.kube().await?;
+        data_gate::record_baseline(cx, kube, super::COMMAND, &[]).await?;
+
+        let nodes = kube.nodes().await?;
+        let own = hosts.iter().filter_map(|host| {
+            let named = || nodes.iter().find(|one| node::name(one) == host);
+            node::find(&cx.site, &nodes, host).or_else(named)
+        });
+        let serving = own.filter(|one| data_gate::must_pass_gate(&cx.site, one));
+        let names: Vec<_> = serving.map(node::name).collect();
+        data_gate::wait_for_copies(cx, kube, AwaitedData::OnNodes(&names)).await
+    }
+
     /// Runs `actions[0]`. The other `actions` are those that follow it in the plan.
     async fn run_first_action(
         &self,
@@ -271,27 +288,14 @@ impl ApplyContext {
         self.cx.check_cancelled()?;
 
         // `upgrade` checks the window for each node, and finishes a half-upgraded node at any time.
-        if let Some(window) = &self.options.rolling.window
-            && action.kind != DifferenceKind::Upgrade
-            && !window
-                .is_open(Timestamp::now())
-                .map_err(OperationError::new)?
-        {
-            return Err(OperationError::new("the maintenance window is closed")
-                .hint("run the same command in the next window to continue")
-                .into());
-        }
-        if let Some((url, query)) = &self.options.rolling.gate
-            && action.kind != DifferenceKind::Upgrade
-        {
-            kopsrun_health::prometheus::gate(url, query)
-                .await
-                .map_err(OperationError::new)?;
+        if action.kind != DifferenceKind::Upgrade {
+            self.options.rolling.wait_for_gate(self.cx.wait()).await?;
         }
 
         if action.kind == DifferenceKind::Remove {
             // The confirmation prompt may have waited for hours, so check the machine again.
             let context = self.with_new_clients();
+            context.wait_for_copies(&action.hosts).await?;
             context.verify_leaving(facts, &actions[..1]).await?;
         }
 

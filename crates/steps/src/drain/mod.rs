@@ -58,6 +58,9 @@ pub struct DrainSettings {
     /// Evict pods even if they have no other node, or the cluster can't start them again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_downtime: bool,
+    /// A Prometheus URL and a query. No node is started while the query returns a result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gate: Option<(String, String)>,
 }
 
 impl Default for DrainSettings {
@@ -69,6 +72,7 @@ impl Default for DrainSettings {
             timeout: 600,
             selector: String::new(),
             allow_downtime: false,
+            gate: None,
         }
     }
 }

@@ -81,7 +81,7 @@ pub fn decide(
     notes.extend(removal.describe_finalizers());
 
     let options = adapt_options(options, &facts);
-    let context = removal.build_context(&options, member, events_member.is_some())?;
+    let context = removal.build_context(&options, &facts, member, events_member.is_some())?;
     PlanChecks::default()
         .and(&context.check_step_file(state))
         .and(&state.check_hooks(&options.hooks, super::REMOVE, &options.node))
@@ -215,6 +215,7 @@ impl NodeRemoval<'_> {
 
     /// Returns the facts with those about pods and volumes filled in.
     fn describe_pods(&self) -> PlanResult<RemoveFacts> {
+        let data = self.state.data_copies();
         let survey = self.survey_pods()?;
         let machine = self.has_machine().then_some(self.host);
         let key = ["node_losses", &format!("{:?}", self.options)];
@@ -236,6 +237,7 @@ impl NodeRemoval<'_> {
         PlanChecks::default()
             .and(&at_stake)
             .and(&budgets)
+            .and(&data)
             .finish()?;
 
         Ok(RemoveFacts {
@@ -244,6 +246,7 @@ impl NodeRemoval<'_> {
             losses: survey.refuse.iter().map(pod_label).collect(),
             blocked: survey.blocking_budgets(budgets?).collect(),
             at_stake: at_stake?,
+            data: data?.clone(),
             ..self.identity.clone()
         })
     }
@@ -449,6 +452,7 @@ impl NodeRemoval<'_> {
     fn build_context(
         &self,
         options: &RemoveOptions,
+        facts: &RemoveFacts,
         member: Option<LeavingMember>,
         has_events_etcd: bool,
     ) -> PlanResult<RemoveContext> {
@@ -466,6 +470,7 @@ impl NodeRemoval<'_> {
             node: identity.node.clone(),
             has_machine: self.has_machine(),
             is_retired: self.is_removal() && !losses::comes_back(options),
+            keeps_last_copies: facts.needs_consent_for_data(options),
             has_successor: options.successor.is_some(),
             is_server: identity.is_control_plane || identity.member,
             own_units,

@@ -28,6 +28,7 @@ impl RemoveFindings {
             node: facts.node.clone(),
             has_machine: false,
             is_retired: false,
+            keeps_last_copies: false,
             has_successor: false,
             is_server: facts.is_control_plane,
             own_units: Vec::new(),

@@ -2,15 +2,17 @@
 //! is stored on the node's machine.
 
 use super::{RemoveFacts, RemoveGoal, RemoveOptions};
+use crate::data_gate::{list_disks, refuse_last_copies};
 use crate::drain::{PodSurvey, advise_downtime};
 use kopsrun_cluster::kube::{Node, Pod, controller, node_of};
+use kopsrun_facts::data_copies::{DataSet, NodeDisks};
 use kopsrun_facts::node::{self, selector::HOSTNAME};
 use kopsrun_facts::placement::{PodPlacement, StrandedPod};
 use kopsrun_facts::pod_census::PodCensus;
 use kopsrun_facts::volumes::{ClaimedVolumes, LocalVolume, list_host_paths};
 use kopsrun_facts::workloads::{is_bound_to_node, pod_label};
 use kopsrun_state::{ClusterHost, ClusterState, PlanChecks, PlanResult};
-use kopsrun_step_engine::hint::{quote_value, suggest_command, suggest_options};
+use kopsrun_step_engine::hint::{OperatorHint, quote_value, suggest_command, suggest_options};
 use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationError, PlanEffects};
 
@@ -189,10 +191,17 @@ impl NodeLosses {
             }
         }
     }
+}
 
-    fn list_volumes(&self) -> String {
-        list_some(self.volumes.iter().map(|volume| &volume.description))
-    }
+fn list_volumes<'a>(volumes: impl IntoIterator<Item = &'a LocalVolume>) -> String {
+    list_some(volumes.into_iter().map(|volume| &volume.description))
+}
+
+pub(super) fn advise_abandoning() -> OperatorHint {
+    suggest_options(
+        "copy the data that you need; then, to give the volumes up",
+        "--abandon-volumes",
+    )
 }
 
 /// Returns true if the node is replaced by one with the same name.
@@ -203,7 +212,7 @@ pub(super) fn comes_back(options: &RemoveOptions) -> bool {
 impl RemoveFacts {
     /// Returns true if the machine's disks leave the cluster, or are already lost.
     fn loses_disks(&self, options: &RemoveOptions) -> bool {
-        !comes_back(options) || self.machine_is_gone()
+        options.goal == RemoveGoal::Remove && (!comes_back(options) || self.machine_is_gone())
     }
 
     /// Returns the pods that stay Pending for another reason than a lost volume.
@@ -223,24 +232,51 @@ impl RemoveFacts {
             .collect()
     }
 
-    /// Refuses losses that the operator has not agreed to. Data that is already lost needs no
-    /// consent, but a machine that is only powered off, or has a new address, still has its disks.
-    pub(super) fn check_volumes(&self, options: &RemoveOptions) -> Result<(), OperationError> {
-        let node = &self.node;
-        let at_stake = &self.at_stake;
+    /// Returns true if the removal gives up disks, and the operator has not agreed to lose data.
+    /// Data that is already lost needs no consent, but a machine that is only powered off, or has a
+    /// new address, still has its disks.
+    pub(super) fn needs_consent_for_data(&self, options: &RemoveOptions) -> bool {
         let has_disks = self.there && (!self.other_machine || self.former_address.is_some());
-        if !at_stake.volumes.is_empty()
-            && self.loses_disks(options)
-            && has_disks
-            && !options.abandon_volumes
-        {
-            return Err(OperationError::new(format!(
-                "these volumes have their data on the machine of {node}, which leaves the cluster: {}",
-                at_stake.list_volumes()
-            ))
-            .hint(suggest_options("copy the data that you need; then, to give the volumes up", "--abandon-volumes")));
+        self.loses_disks(options) && has_disks && !options.abandon_volumes
+    }
+
+    fn list_disks(&self) -> NodeDisks {
+        list_disks(&self.node, &self.at_stake.volumes)
+    }
+
+    /// Returns the data set of which the volume has only one copy among several healthy ones.
+    fn find_spare_copy(&self, volume: &LocalVolume) -> Option<&DataSet> {
+        let claim = volume.name_claim()?;
+        self.data.find_spare_copy(&claim, &self.list_disks())
+    }
+
+    /// Returns the volumes on the machine whose data is not known to be on another node too.
+    fn list_unique_volumes(&self) -> Vec<&LocalVolume> {
+        let volumes = self.at_stake.volumes.iter();
+        let unique = volumes.filter(|volume| self.find_spare_copy(volume).is_none());
+        unique.collect()
+    }
+
+    pub(super) fn check_last_copies(&self, options: &RemoveOptions) -> Result<(), OperationError> {
+        if !self.needs_consent_for_data(options) {
+            return Ok(());
         }
-        Ok(())
+        refuse_last_copies(&self.data, &self.list_disks())
+            .map_err(|why| why.hint(advise_abandoning()))
+    }
+
+    /// Refuses the loss of volumes that the operator has not agreed to.
+    pub(super) fn check_volumes(&self, options: &RemoveOptions) -> Result<(), OperationError> {
+        let volumes = self.list_unique_volumes();
+        if volumes.is_empty() || !self.needs_consent_for_data(options) {
+            return Ok(());
+        }
+        Err(OperationError::new(format!(
+            "these volumes have their data on the machine of {}, which leaves the cluster: {}",
+            self.node,
+            list_volumes(volumes)
+        ))
+        .hint(advise_abandoning()))
     }
 
     /// Refuses if pods would stay Pending, and the operator has not agreed to that.
@@ -283,13 +319,22 @@ impl RemoveFacts {
             ));
         }
 
-        if !at_stake.volumes.is_empty() {
-            let fate = if self.loses_disks(options) {
-                format!("LOST: the data of these volumes, which are on the old machine of {node}")
-            } else {
-                format!("these volumes keep their data on the machine of {node}")
-            };
-            notes.push(format!("{fate}: {}", at_stake.list_volumes()));
+        if self.loses_disks(options) {
+            notes.extend(self.data.describe_removal(&self.list_disks()));
+            let lost = list_volumes(self.list_unique_volumes());
+            if !lost.is_empty() {
+                notes.push(format!(
+                    "LOST: the data of these volumes, which are on the old machine of {node}: {lost}"
+                ));
+            }
+        } else {
+            notes.extend(self.data.describe_outages(&[node.as_str()]));
+            let kept = list_volumes(&at_stake.volumes);
+            if !kept.is_empty() {
+                notes.push(format!(
+                    "these volumes keep their data on the machine of {node}: {kept}"
+                ));
+            }
         }
 
         notes.extend(at_stake.side_effects.iter().cloned());
@@ -311,6 +356,48 @@ impl RemoveFacts {
         notes
     }
 
+    /// Announces the data sets that have a copy fewer after the run.
+    fn add_reduced_data(&self, options: &RemoveOptions, effects: &mut PlanEffects) {
+        let disks = self.list_disks();
+        let is_drain = options.goal == RemoveGoal::Drain;
+        let mut names = Vec::new();
+        for (key, set) in &self.data.sets {
+            if set.is_stored_on(&disks) || is_drain && set.is_on(&self.node) {
+                effects.reduced_data.push(key.clone());
+                names.push(&set.name);
+            }
+        }
+
+        if !names.is_empty() {
+            effects.left_to_do.push(format!(
+                "before you take another node away, wait until these have their copies again: {}",
+                list_some(names)
+            ));
+        }
+    }
+
+    fn advise_on_lost_volume(&self, volume: &LocalVolume) -> String {
+        let what = &volume.description;
+        let advice =
+            format!("{what} has lost its data: restore that from the application's backup");
+        let Some((namespace, name)) = &volume.claim else {
+            return advice;
+        };
+
+        let how = format!(
+            "kubectl delete pvc -n {} {} --wait=false, then delete its pods; without a provisioner, also create a new PersistentVolume",
+            quote_value(namespace),
+            quote_value(name)
+        );
+        match self.find_spare_copy(volume) {
+            Some(set) => format!(
+                "{} has lost its copy in {what}; to get a new one: {how}",
+                set.name
+            ),
+            None => format!("{advice}, or start without it: {how}"),
+        }
+    }
+
     pub(super) fn list_effects(&self, options: &RemoveOptions) -> PlanEffects {
         let node = &self.node;
         let at_stake = &self.at_stake;
@@ -322,6 +409,9 @@ impl RemoveFacts {
                 .iter()
                 .map(|pod| pod.workload.clone())
                 .collect();
+        }
+        if options.goal == RemoveGoal::Drain || self.loses_disks(options) {
+            self.add_reduced_data(options, &mut effects);
         }
         if options.goal == RemoveGoal::Drain {
             return effects;
@@ -337,16 +427,7 @@ impl RemoveFacts {
                 effects
                     .stranded_workloads
                     .extend(volume.workloads.iter().cloned());
-                let alternative = volume.claim.iter().map(|(namespace, name)| {
-                    let namespace = quote_value(namespace);
-                    let name = quote_value(name);
-                    format!(", or start without it: kubectl delete pvc -n {namespace} {name} --wait=false, then delete its pods; without a provisioner, also create a new PersistentVolume")
-                });
-                let alternative: String = alternative.collect();
-                let what = &volume.description;
-                effects.left_to_do.push(format!(
-                    "{what} has lost its data: restore that from the application's backup{alternative}"
-                ));
+                effects.left_to_do.push(self.advise_on_lost_volume(volume));
             }
         }
 

@@ -80,6 +80,8 @@ pub struct RemoveContext {
     has_machine: bool,
     /// True if the node is removed and doesn't come back under its name.
     is_retired: bool,
+    /// True if the removal gives up the machine's disks, and may destroy no last copy of data.
+    keeps_last_copies: bool,
     /// True if another host takes the node's place.
     has_successor: bool,
     /// True for a control-plane node, or a node with an etcd member.

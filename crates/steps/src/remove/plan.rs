@@ -10,6 +10,7 @@ use crate::route::balancers::UpdateBalancers;
 use crate::update_apiservers::UpdateApiServers;
 use kopsrun_cluster::kube::NodeCordon;
 use kopsrun_facts::concurrent_maintenance;
+use kopsrun_facts::data_copies::ApplicationData;
 use kopsrun_facts::etcd::events;
 use kopsrun_state::{PlanChecks, PlanResult};
 use kopsrun_step_engine::hint::{suggest_command, suggest_options};
@@ -66,6 +67,7 @@ pub struct RemoveFacts {
     /// Notes on the PodDisruptionBudgets that allow no eviction at the moment.
     pub blocked: Vec<String>,
     pub at_stake: NodeLosses,
+    pub data: ApplicationData,
 }
 
 impl RemoveFacts {
@@ -109,6 +111,7 @@ pub(super) fn check_rules(facts: &RemoveFacts, options: &RemoveOptions) -> PlanR
             &facts.others_at_work,
             options.despite_others,
         ))
+        .and(&facts.check_last_copies(options))
         .and(&facts.check_volumes(options))
         .and(&facts.check_downtime(options))
         .finish()
@@ -158,6 +161,7 @@ impl RemoveFindings {
         let is_gone = facts.machine_is_gone();
         let leaves = self.options.goal == RemoveGoal::Remove;
         let leaves_machine = leaves && self.has_machine();
+        let has_gate = !facts.data.is_empty() || self.options.drain.gate.is_some();
 
         let hook = |moment| hooks::plan_part(&self.options.hooks, moment, cx, REMOVE, host);
         let step = |is_needed: bool, step: StepDefinition<RemoveContext>| {
@@ -176,6 +180,7 @@ impl RemoveFindings {
             .concat(),
         )
         .with_effects(facts.list_effects(&self.options))
+        .ends_with(step(has_gate, steps::gate::step(node)))
         .followed_by(hook(HookMoment::Before))
         // Clients must stop using the node's address before it goes away.
         .followed_by(self.routes.move_clients())

@@ -1,4 +1,5 @@
 use super::*;
+use kopsrun_facts::data_copies::{DataCopy, DataSet};
 use kopsrun_facts::pod_census::PodCensus;
 
 use kopsrun_facts::placement::{PodPlacement, StrandedPod};
@@ -153,6 +154,59 @@ fn control_planes_and_full_clusters_are_refused() {
     drain.drain.allow_downtime = true;
     let part = plan(&alone, &drain).expect("a plan");
     assert_eq!(part.effects.stranded_workloads, ["Deployment default/web"]);
+}
+
+/// Returns a worker with one of two copies in a local volume.
+fn make_database_worker(is_other_healthy: bool) -> RemoveFacts {
+    let mut facts = worker();
+    facts.at_stake.volumes.push(LocalVolume {
+        name: "PersistentVolume db".to_owned(),
+        description: "PersistentVolume db".to_owned(),
+        claim: Some(("shop".to_owned(), "db-node4".to_owned())),
+        workloads: BTreeSet::new(),
+    });
+
+    let make_copy = |node: &str, is_healthy| DataCopy {
+        node: Some(node.to_owned()),
+        is_healthy,
+        claims: vec![format!("shop/db-{node}")],
+    };
+    let set = DataSet {
+        name: "shop/db".to_owned(),
+        copies: vec![
+            make_copy("node4", true),
+            make_copy("node5", is_other_healthy),
+        ],
+        is_safe: true,
+        ..DataSet::default()
+    };
+    facts.data.sets.insert("db".to_owned(), set);
+    facts
+}
+
+#[test]
+fn a_spare_copy_needs_no_consent_and_the_last_one_does() {
+    let part = plan(&make_database_worker(true), &remove()).expect("a plan");
+    let notes = part.notes.join("\n");
+    assert!(
+        notes.contains("shop/db: 2 copies, 1 without node4"),
+        "{notes}"
+    );
+    assert!(!notes.contains("LOST"), "{notes}");
+    assert_eq!(part.planned[0].id, "gate");
+    assert_eq!(part.effects.reduced_data, ["db"]);
+
+    let last = make_database_worker(false);
+    let refusal = plan(&last, &remove()).err().expect("a refusal").to_line();
+    assert!(refusal.contains("last copy of shop/db"), "{refusal}");
+
+    let in_place = RemoveOptions {
+        replaced: true,
+        ..remove()
+    };
+    let part = plan(&last, &in_place).expect("a plan");
+    assert!(part.notes.join("\n").contains("UNAVAILABLE: shop/db"));
+    assert!(part.effects.reduced_data.is_empty());
 }
 
 #[test]

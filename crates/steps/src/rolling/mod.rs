@@ -12,8 +12,9 @@ pub use survey_pods::survey_pods;
 
 use crate::probe_pod::PodProbe;
 use crate::reconfigure::Reconfigure;
-use crate::{drain, maintenance_cordon, readiness};
+use crate::{data_gate, drain, maintenance_cordon, readiness};
 use futures::future::LocalBoxFuture;
+use jiff::Timestamp;
 use kopsrun_cluster::kube::Node;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_facts::connections::RunConnections;
@@ -53,9 +54,6 @@ pub struct RollingOptions {
     /// The maintenance window: the hours in which work on a node may start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub window: Option<WeeklyHours>,
-    /// A Prometheus URL and a query. No node is started while the query returns a result.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub gate: Option<(String, String)>,
     pub confirm_each: bool,
     pub despite_others: bool,
 }
@@ -64,6 +62,28 @@ pub struct RollingOptions {
 const MINUTES_PER_NODE: u64 = 3;
 
 impl RollingOptions {
+    /// Waits until Prometheus allows the next change.
+    ///
+    /// # Errors
+    /// It doesn't, or the maintenance window is closed before or after the wait.
+    pub async fn wait_for_gate(&self, wait: WaitControl<'_>) -> Result<(), OperationError> {
+        self.require_open_window()?;
+        data_gate::wait_for_prometheus(self.drain.gate.as_ref(), wait).await?;
+        self.require_open_window()
+    }
+
+    fn require_open_window(&self) -> Result<(), OperationError> {
+        if let Some(window) = &self.window
+            && !window
+                .is_open(Timestamp::now())
+                .map_err(OperationError::new)?
+        {
+            return Err(OperationError::new("the maintenance window is closed")
+                .hint("run the same command in the next window to continue"));
+        }
+        Ok(())
+    }
+
     /// Returns the result of `check` for each of the hosts. If it refuses some, the refusal ends with
     /// the `--limit` that leaves them out.
     pub fn check_hosts<'a, T>(

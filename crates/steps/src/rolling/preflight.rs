@@ -2,14 +2,15 @@
 //! node, because the previous node may have failed and others may change the cluster too.
 
 use super::{RollingContext, RollingTarget, budget_nodes, names};
+use crate::data_gate::{self, AwaitedData};
 use crate::{maintenance_cordon, outcome, readiness};
 use futures::future::join_all;
 use futures::stream::{self, StreamExt, TryStreamExt};
-use jiff::Timestamp;
 use kopsrun_cluster::kube::{Node, is_ready, pod_is_ready, taints};
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_facts::concurrent_maintenance;
 use kopsrun_facts::connections::RunConnections;
+use kopsrun_facts::data_copies::ApplicationData;
 use kopsrun_facts::leaving_pods::AT_ONCE;
 use kopsrun_facts::machine::read_machine;
 use kopsrun_facts::node::disruption_budget::{BudgetNode, describe_exhausted};
@@ -41,25 +42,48 @@ impl RollingContext {
         let mut next = Vec::new();
         if waiting.len() + running.len() > 1 {
             let probe = async || {
-                Ok(self
-                    .read_budget(waiting, running)
-                    .await
-                    .map_err(|why| why.message))
+                let wave = self.read_next_wave(waiting, running).await;
+                Ok(wave.map_err(|why| why.message))
             };
             let wait = self.cx.wait();
-            let members = wait
+            next = wait
                 .until(NEXT_STEP, PAUSE, HEALTHY_LIMIT, probe, OperationError::new)
                 .await?;
-            next = self.options.budget.wave(&members);
-            // Nodes that are already out of service cost no budget, but a cordoned one has pods.
-            let most = self.options.budget.total.count_out_of(members.len());
-            next.truncate(most.saturating_sub(running.len()));
         }
 
         if next.is_empty() && running.is_empty() {
             next.extend(waiting.first().map(ToString::to_string));
         }
         Ok(next.into_iter().collect())
+    }
+
+    /// Returns the names in `waiting` that fit the budget, and share no data with other nodes that
+    /// are down at the same time.
+    async fn read_next_wave(
+        &self,
+        waiting: &[&str],
+        running: &[&str],
+    ) -> Result<Vec<String>, OperationError> {
+        let budget = self.options.budget;
+        let mut members = self.read_budget(waiting, running).await?;
+        let mut next = budget.wave(&members);
+
+        if !next.is_empty() && next.len() + running.len() > 1 {
+            let data = ApplicationData::read(&self.cx.site, self.cx.kube().await?).await?;
+            // The budget's own choice goes first, because it has the nodes that are out of service.
+            let preferred = next.iter().map(String::as_str);
+            let candidates: Vec<_> = preferred.chain(waiting.iter().copied()).collect();
+            let apart: BTreeSet<_> = data.keep_apart(&candidates, running).into_iter().collect();
+            for member in &mut members {
+                member.waits &= apart.contains(member.name.as_str());
+            }
+            next = budget.wave(&members);
+        }
+
+        // Nodes that are already out of service cost no budget, but a cordoned one has pods.
+        let most = budget.total.count_out_of(members.len());
+        next.truncate(most.saturating_sub(running.len()));
+        Ok(next)
     }
 
     /// Reads the nodes that the budget counts. A node in `running` counts as out of service, even
@@ -119,13 +143,19 @@ impl RollingContext {
         let results = join_all(wave.iter().map(|target| self.check_node_works(target))).await;
         results.into_iter().collect::<Result<(), _>>()?;
 
+        let mut gated = Vec::new();
         if restarts.contains(&None) || wave.iter().any(|target| target.is_node) {
+            // The copies come first, because their rebuild may take longer than pods are awaited.
+            gated = self.list_gated(wave).await?;
+            self.wait_for_copies(&gated, AwaitedData::OnNodes).await?;
             self.check_workloads(wave, running).await?;
         }
         let is_in_wave = |host: &str| wave.iter().any(|target| target.host == host);
         self.wait_for_package_managers(is_in_wave).await?;
 
         // Check again, because the checks above may have taken minutes.
+        self.wait_for_copies(&gated, AwaitedData::StillOnNodes)
+            .await?;
         self.can_take_down(wave, running).await
     }
 
@@ -139,6 +169,32 @@ impl RollingContext {
             is_begun = is_begun && self.is_half_done(&target.name).await?;
         }
         self.can_go_on(wave, running, is_begun).await
+    }
+
+    /// Returns the nodes of `wave` whose data are waited for.
+    async fn list_gated<'a>(
+        &self,
+        wave: &'a [RollingTarget],
+    ) -> Result<Vec<&'a str>, OperationError> {
+        let mut nodes = Vec::new();
+        for name in names(wave) {
+            let node = self.cx.kube().await?.node(name).await?;
+            if node.is_some_and(|node| data_gate::must_pass_gate(&self.cx.site, &node)) {
+                nodes.push(name);
+            }
+        }
+        Ok(nodes)
+    }
+
+    async fn wait_for_copies<'a>(
+        &self,
+        nodes: &'a [&'a str],
+        select: fn(&'a [&'a str]) -> AwaitedData<'a>,
+    ) -> Result<(), OperationError> {
+        if nodes.is_empty() {
+            return Ok(());
+        }
+        data_gate::wait_for_copies(&self.cx, self.cx.kube().await?, select(nodes)).await
     }
 
     /// Waits until the pods of finished nodes are back, and checks that the pods of `wave` can
@@ -282,23 +338,11 @@ impl RollingContext {
         running: &[&str],
         is_begun: bool,
     ) -> Result<(), OperationError> {
-        if let Some(window) = &self.options.window
-            && !is_begun
-            && !window
-                .is_open(Timestamp::now())
-                .map_err(OperationError::new)?
-        {
-            return Err(OperationError::new("the maintenance window is closed")
-                .hint("run the same command in the next window to continue"));
+        if !is_begun {
+            self.options.wait_for_gate(self.cx.wait()).await?;
         }
 
         let probe = async || {
-            if let Some((url, query)) = &self.options.gate
-                && !is_begun
-                && let Err(why) = kopsrun_health::prometheus::gate(url, query).await
-            {
-                return Ok(Err(why));
-            }
             Ok(match self.exceeded_limit(wave, running).await {
                 Ok(None) => Ok(()),
                 Ok(Some(why)) => Err(why),

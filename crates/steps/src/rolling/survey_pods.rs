@@ -8,13 +8,15 @@ use kopsrun_state::{ClusterState, PlanChecks, PlanResult};
 use kopsrun_step_engine::wording::list_some;
 
 /// Refuses losses that nobody has agreed to, and pods that the cluster couldn't start again.
-/// Returns notes on what will delay the drains, on their side effects, and on downtime.
+/// Returns notes on what will delay the drains, on their side effects, on the copies of data, and
+/// on downtime.
 pub fn survey_pods(
     targets: &[&RollingTarget],
     settings: &DrainSettings,
     state: &ClusterState,
 ) -> PlanResult<Vec<String>> {
     let names: Vec<_> = targets.iter().map(|target| target.name.as_str()).collect();
+    let data = state.data_copies();
     let leaving = state.leaving_pods(&names, &settings.selector)?;
 
     let losses = leaving.fragile.list_losses(settings.allowed_losses());
@@ -25,12 +27,14 @@ pub fn survey_pods(
             settings,
             state,
         ))
+        .and(&data)
         .finish()?;
 
     let mut survey = PodSurvey::default();
     survey.evict.clone_from(&leaving.samples);
     let mut notes: Vec<String> = survey.blocking_budgets(state.budgets()?).collect();
     notes.extend(survey.describe_side_effects(state.volumes()?));
+    notes.extend(data?.describe_outages(&names));
     if !leaving.stranded.is_empty() {
         notes.push(format!(
             "DOWNTIME: no other node can take these pods, so they are Pending until their node is back: {}",

@@ -4,6 +4,7 @@ pub(super) mod cordon;
 pub(super) mod delete_node;
 pub(super) mod evict_pods;
 pub(super) mod forget_pods;
+pub(super) mod gate;
 pub(super) mod reset;
 pub(super) mod stop_kubelet;
 pub(super) mod volumes;

@@ -1,0 +1,315 @@
+//! The copies of the applications' data, and what is left of them without a node. This file only
+//! judges; `rules.yml` says how each system shows its copies.
+
+mod read;
+mod rules;
+#[cfg(test)]
+mod tests;
+
+pub use rules::DEFAULT_TIMEOUT;
+
+use kopsrun_step_engine::wording::{count_of, list_some};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// One copy of a data set or, if the set is sharded, one of its members.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DataCopy {
+    /// The node's name, or `None` for a pod that is Pending.
+    pub node: Option<String>,
+    pub is_healthy: bool,
+    /// The PersistentVolumeClaims with the data, as `namespace/name`. Without any, the data are on
+    /// the node's machine.
+    pub claims: Vec<String>,
+}
+
+/// A volume, a database or a storage cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DataSet {
+    /// The name of the rule, such as `Longhorn`.
+    pub system: String,
+    /// The name that people know, such as `shop/db`.
+    pub name: String,
+    /// True if each member has only a part of the data, so that another member can't stand for it.
+    pub is_sharded: bool,
+    /// The limits of the rule, as a sentence for plans.
+    pub note: Option<String>,
+    /// The desired number of copies, or `None` if the object doesn't say it.
+    pub wanted: Option<usize>,
+    pub copies: Vec<DataCopy>,
+    /// The system's own verdict.
+    pub is_safe: bool,
+    pub warnings: BTreeSet<String>,
+    /// The system's own words. They are not recorded, because they may be any text of a tenant.
+    #[serde(skip)]
+    pub status: String,
+    /// A text that changes whenever the system checks itself, if it does that only now and then.
+    pub checked_at: Option<String>,
+    /// The time in seconds for which a rebuild may stand still.
+    pub timeout: u64,
+}
+
+/// The reason why a system could not be read. It is not recorded, because it may quote a login.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnreadReason(#[serde(skip)] pub String);
+
+/// All data sets of a cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ApplicationData {
+    /// The sets, by their system and their object.
+    pub sets: BTreeMap<String, DataSet>,
+    /// The systems that are installed, but whose sets are unknown.
+    pub unread: BTreeMap<String, UnreadReason>,
+}
+
+/// A node, with the claims whose volumes are on its machine, as `namespace/name`.
+#[derive(Debug, Clone, Default)]
+pub struct NodeDisks {
+    pub node: String,
+    pub claims: BTreeSet<String>,
+}
+
+impl DataCopy {
+    fn is_on(&self, node: &str) -> bool {
+        self.node.as_deref() == Some(node)
+    }
+
+    fn is_stored_on(&self, disks: &NodeDisks) -> bool {
+        if self.claims.is_empty() {
+            return self.is_on(&disks.node);
+        }
+        self.claims.iter().any(|claim| disks.claims.contains(claim))
+    }
+}
+
+impl DataSet {
+    pub fn count_healthy(&self) -> usize {
+        self.copies.iter().filter(|copy| copy.is_healthy).count()
+    }
+
+    pub fn is_on(&self, node: &str) -> bool {
+        self.copies.iter().any(|copy| copy.is_on(node))
+    }
+
+    pub fn is_stored_on(&self, disks: &NodeDisks) -> bool {
+        self.copies.iter().any(|copy| copy.is_stored_on(disks))
+    }
+
+    fn count_healthy_beside(&self, node: &str) -> usize {
+        let others = self.copies.iter().filter(|copy| !copy.is_on(node));
+        others.filter(|copy| copy.is_healthy).count()
+    }
+
+    fn count_survivors(&self, disks: &NodeDisks) -> usize {
+        let others = self.copies.iter().filter(|copy| !copy.is_stored_on(disks));
+        others.filter(|copy| copy.is_healthy).count()
+    }
+
+    fn is_complete(&self) -> bool {
+        let wanted = self.wanted.unwrap_or(self.copies.len());
+        self.is_safe && self.warnings.is_empty() && self.count_healthy() >= wanted
+    }
+
+    /// Returns true if the set is less safe than `before`. One that is new must be complete.
+    pub fn is_worse_than(&self, before: Option<&Self>) -> bool {
+        let Some(before) = before else {
+            return !self.is_complete();
+        };
+        // The set may have been scaled down since.
+        let needed = before
+            .count_healthy()
+            .min(self.wanted.unwrap_or(usize::MAX));
+        self.count_healthy() < needed
+            || before.is_safe && !self.is_safe
+            || !self.warnings.is_subset(&before.warnings)
+    }
+
+    /// Returns a text such as `3 copies`, or `2 of 3 copies`.
+    fn describe_count(&self) -> String {
+        let healthy = self.count_healthy();
+        let wanted = self.wanted.unwrap_or(self.copies.len()).max(healthy);
+        let all = match (self.is_sharded, wanted) {
+            (true, _) => count_of(wanted, "member"),
+            (false, 1) => "1 copy".to_owned(),
+            (false, _) => format!("{wanted} copies"),
+        };
+        if healthy == wanted {
+            all
+        } else {
+            format!("{healthy} of {all}")
+        }
+    }
+
+    /// Returns a text such as `shop/db has 2 of 3 copies (attached and degraded, 40% rebuilt)`.
+    pub fn describe(&self) -> String {
+        let mut details: Vec<&str> = self.warnings.iter().map(String::as_str).collect();
+        if !self.status.is_empty() && !self.warnings.contains(&self.status) {
+            details.push(&self.status);
+        }
+
+        let text = format!("{} has {}", self.name, self.describe_count());
+        if details.is_empty() {
+            return text;
+        }
+        format!("{text} ({})", list_some(details))
+    }
+
+    /// Returns the fewest copies that work while one of these nodes is down, and the words for that
+    /// case. Returns `None` if none of the nodes has a copy.
+    fn find_worst_outage(&self, nodes: &BTreeSet<&str>) -> Option<(usize, String)> {
+        let own = self.copies.iter().filter_map(|copy| copy.node.as_deref());
+        let own: BTreeSet<&str> = own.filter(|node| nodes.contains(node)).collect();
+        let left = own
+            .iter()
+            .map(|node| self.count_healthy_beside(node))
+            .min()?;
+
+        let is_worst = |node: &&str| self.count_healthy_beside(node) == left;
+        let worst: Vec<&str> = own.into_iter().filter(is_worst).collect();
+        let which = match worst.as_slice() {
+            [node] => node,
+            _ => "one of its nodes",
+        };
+        Some((left, format!("while {which} is down")))
+    }
+}
+
+impl ApplicationData {
+    pub fn is_empty(&self) -> bool {
+        self.sets.is_empty() && self.unread.is_empty()
+    }
+
+    /// Returns the plan's notes for nodes that are down one at a time, and keep their disks.
+    pub fn describe_outages(&self, nodes: &[&str]) -> Vec<String> {
+        let nodes: BTreeSet<&str> = nodes.iter().copied().collect();
+        self.describe_sets(|set| {
+            let (left, case) = set.find_worst_outage(&nodes)?;
+            let warning = if left == 0 { "UNAVAILABLE: " } else { "" };
+            Some((warning, format!("{left} {case}")))
+        })
+    }
+
+    /// Returns the plan's notes for a node whose disks leave the cluster.
+    pub fn describe_removal(&self, disks: &NodeDisks) -> Vec<String> {
+        self.describe_sets(|set| {
+            if !set.is_stored_on(disks) {
+                return None;
+            }
+            let left = set.count_survivors(disks);
+            let warning = if left == 0 { "LOST: " } else { "" };
+            Some((warning, format!("{left} without {}", disks.node)))
+        })
+    }
+
+    /// Returns one note for all sets with the same fate. `find_fate` gives the beginning and the end
+    /// of a set's note, or `None` if the plan doesn't touch the set.
+    fn describe_sets(
+        &self,
+        find_fate: impl Fn(&DataSet) -> Option<(&'static str, String)>,
+    ) -> Vec<String> {
+        let mut alike = BTreeMap::<_, Vec<&str>>::new();
+        let mut unhealthy = Vec::new();
+        let mut limits = BTreeSet::new();
+        for set in self.sets.values() {
+            let Some((warning, fate)) = find_fate(set) else {
+                continue;
+            };
+            let fate = format!("{}, {fate}", set.describe_count());
+            alike.entry((warning, fate)).or_default().push(&set.name);
+            limits.extend(set.note.clone());
+            if !set.is_complete() {
+                unhealthy.push(set.describe());
+            }
+        }
+
+        let mut notes = Vec::new();
+        for ((warning, fate), names) in alike.into_iter().rev() {
+            notes.push(format!("{warning}{}: {fate}", list_some(names)));
+        }
+        if !unhealthy.is_empty() {
+            notes.push(format!(
+                "unhealthy already, and not waited for: {}",
+                list_some(unhealthy)
+            ));
+        }
+        notes.extend(limits);
+        notes.extend(self.unread.keys().map(|one| self.describe_unread(one)));
+        notes
+    }
+
+    pub fn describe_unread(&self, system: &str) -> String {
+        let text = format!("the copies that {system} keeps are unknown");
+        match self.unread.get(system) {
+            Some(why) if !why.0.is_empty() => format!("{text}: {}", why.0),
+            _ => text,
+        }
+    }
+
+    /// Returns the names of the sets that have a copy on these disks, and no healthy one elsewhere.
+    /// Any member of a sharded set that is not safe may have the last copy of a shard.
+    pub fn list_last_copies(&self, disks: &NodeDisks) -> Vec<&str> {
+        let stored = self.sets.values().filter(|set| set.is_stored_on(disks));
+        let last =
+            stored.filter(|set| set.count_survivors(disks) == 0 || set.is_sharded && !set.is_safe);
+        last.map(|set| set.name.as_str()).collect()
+    }
+
+    /// Returns the set that has a copy in this claim and a whole, healthy one beside these disks.
+    pub fn find_spare_copy(&self, claim: &str, disks: &NodeDisks) -> Option<&DataSet> {
+        let has_claim = |copy: &DataCopy| copy.claims.iter().any(|own| own == claim);
+        self.sets.values().find(|set| {
+            !set.is_sharded && set.copies.iter().any(has_claim) && set.count_survivors(disks) > 0
+        })
+    }
+
+    /// Returns the sets that lack copies, and that can only be rebuilt from this node.
+    pub fn list_rebuilt_from(&self, node: &str) -> Vec<&DataSet> {
+        let needs_node = |set: &&DataSet| {
+            let healthy = set.count_healthy();
+            healthy > 0 && set.wanted > Some(healthy) && set.count_healthy_beside(node) == 0
+        };
+        self.sets.values().filter(needs_node).collect()
+    }
+
+    /// Returns those of the `waiting` nodes that share no set with a `running` node or with each
+    /// other. Earlier ones go first. While a system is unknown, any two nodes may share a set.
+    pub fn keep_apart<'a>(&self, waiting: &[&'a str], running: &[&str]) -> Vec<&'a str> {
+        let mut by_node = BTreeMap::<&str, BTreeSet<&String>>::new();
+        for (key, set) in &self.sets {
+            for node in set.copies.iter().filter_map(|copy| copy.node.as_deref()) {
+                by_node.entry(node).or_default().insert(key);
+            }
+        }
+        let list_sets = |node: &str| -> BTreeSet<&String> {
+            let own = by_node.get(node).into_iter().flatten().copied();
+            own.chain(self.unread.keys()).collect()
+        };
+
+        let mut taken: BTreeSet<_> = running.iter().flat_map(|node| list_sets(node)).collect();
+        let mut chosen = Vec::new();
+        for node in waiting {
+            let sets = list_sets(node);
+            if taken.is_disjoint(&sets) {
+                taken.extend(sets);
+                chosen.push(*node);
+            }
+        }
+        chosen
+    }
+
+    /// Raises this baseline to the `earlier` one of an interrupted run, so that the copies which
+    /// that run has cost are still waited for.
+    pub fn keep_better(&mut self, earlier: Self) {
+        for (key, then) in earlier.sets {
+            let is_worse = match self.sets.get(&key) {
+                Some(now) => now.is_worse_than(Some(&then)),
+                None => self.unread.contains_key(&then.system),
+            };
+            if is_worse {
+                self.sets.insert(key, then);
+            }
+        }
+        self.unread
+            .retain(|system, _| earlier.unread.contains_key(system));
+    }
+}

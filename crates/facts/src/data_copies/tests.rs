@@ -1,0 +1,266 @@
+//! The objects here are stand-ins: they have the fields of each system's API types that a rule reads.
+
+use super::rules::{SystemSets, parse_rules};
+use super::*;
+use crate::test_objects::make_pod;
+use serde_json::{Value as Json, json};
+
+/// Judges the objects by the built-in rule of `system`. Only the node `dead` is not Ready.
+fn judge_objects(system: &str, object: Json, copies: &[Json], engines: &[Json]) -> ApplicationData {
+    let rules = parse_rules(&[]).expect("the built-in rules");
+    let rule = &rules[system];
+    let mut sets = SystemSets::new(system, rule);
+    let mut object = object;
+    object["metadata"] = json!({ "namespace": "default", "name": "db" });
+    sets.add_set(&object);
+
+    for copy in copies {
+        sets.add_copy(copy, |node| node != "dead");
+    }
+    for engine in engines {
+        sets.add_progress(engine, rule.progress.as_ref().expect("a source"));
+    }
+    ApplicationData {
+        sets: sets.into_sets().into_iter().collect(),
+        unread: BTreeMap::new(),
+    }
+}
+
+fn find_set(data: &ApplicationData) -> &DataSet {
+    data.sets.values().next().expect("a set")
+}
+
+fn is_worse(now: &ApplicationData, before: &ApplicationData) -> bool {
+    find_set(now).is_worse_than(Some(find_set(before)))
+}
+
+/// Returns a Ready pod on each node, with a claim of the node's name.
+fn make_members(label: &str, nodes: &[&str]) -> Vec<Json> {
+    let make_member = |node: &&str| {
+        let volume = json!({ "name": "data", "persistentVolumeClaim": { "claimName": node } });
+        let mut pod = json!(make_pod("db", node, json!({ "volumes": [volume] })));
+        pod["metadata"]["labels"][label] = json!("db");
+        pod
+    };
+    nodes.iter().map(make_member).collect()
+}
+
+fn make_postgres(nodes: &[&str], target: &str) -> ApplicationData {
+    let status =
+        json!({ "readyInstances": nodes.len(), "currentPrimary": "db-1", "targetPrimary": target });
+    let cluster = json!({ "spec": { "instances": 3 }, "status": status });
+    let pods = make_members("cnpg.io/cluster", nodes);
+    judge_objects("CloudNativePG", cluster, &pods, &[])
+}
+
+/// `replicas` are the nodes with a healthy replica. That of the node `c` is rebuilt if it is missing.
+fn make_longhorn(state: &str, robustness: &str, replicas: &[&str]) -> ApplicationData {
+    let metadata = json!({ "namespace": "default" });
+    let make_replica = |node: &str, since: &str| json!({ "metadata": metadata, "spec": { "volumeName": "db", "nodeID": node, "healthyAt": since, "failedAt": "" } });
+    let healthy = replicas.iter().map(|node| make_replica(node, "2026-01-01"));
+    let mut all: Vec<_> = healthy.collect();
+    let mut rebuilds = Json::Null;
+    if !replicas.contains(&"c") {
+        all.push(make_replica("c", ""));
+        rebuilds = json!({ "tcp://10.0.0.3:10000": { "progress": 40 } });
+    }
+
+    let engine = json!({ "metadata": metadata, "spec": { "volumeName": "db" }, "status": { "rebuildStatus": rebuilds } });
+    let claim = json!({ "namespace": "shop", "pvcName": "data" });
+    let status = json!({ "state": state, "robustness": robustness, "kubernetesStatus": claim });
+    let volume = json!({ "spec": { "numberOfReplicas": 3 }, "status": status });
+    judge_objects("Longhorn", volume, &all, &[engine])
+}
+
+fn make_disks(node: &str) -> NodeDisks {
+    NodeDisks {
+        node: node.to_owned(),
+        claims: [format!("default/{node}")].into(),
+    }
+}
+
+#[test]
+fn a_longhorn_volume_is_safe_only_in_two_states() {
+    let all = ["a", "b", "c"];
+    let before = make_longhorn("attached", "healthy", &all);
+    assert_eq!(
+        before.describe_outages(&["a"]),
+        ["shop/data: 3 copies, 2 while a is down"]
+    );
+    assert!(!is_worse(
+        &make_longhorn("detached", "unknown", &all),
+        &before
+    ));
+    assert!(is_worse(
+        &make_longhorn("attaching", "unknown", &all),
+        &before
+    ));
+
+    let rebuilding = make_longhorn("attached", "degraded", &["a", "b"]);
+    assert!(is_worse(&rebuilding, &before));
+    assert!(!is_worse(&rebuilding, &rebuilding));
+    assert_eq!(
+        find_set(&rebuilding).describe(),
+        "shop/data has 2 of 3 copies (attached and degraded, 40% rebuilt)"
+    );
+}
+
+#[test]
+fn a_longhorn_volume_that_was_never_used_is_left_out() {
+    let status = json!({ "state": "detached", "actualSize": 0 });
+    assert!(judge_objects("Longhorn", json!({ "status": status }), &[], &[]).is_empty());
+}
+
+#[test]
+fn a_copy_on_a_dead_node_does_not_count() {
+    let data = make_longhorn("attached", "healthy", &["a", "dead"]);
+    assert_eq!(data.list_last_copies(&make_disks("a")), ["shop/data"]);
+    assert!(data.list_last_copies(&make_disks("dead")).is_empty());
+    assert_eq!(data.list_rebuilt_from("a").len(), 1);
+    assert!(data.list_rebuilt_from("c").is_empty());
+    assert_eq!(
+        data.describe_outages(&["a", "c"])[0],
+        "UNAVAILABLE: shop/data: 1 of 3 copies, 0 while a is down"
+    );
+}
+
+#[test]
+fn only_new_warnings_of_ceph_count() {
+    let make_ceph = |warnings: &[&str]| {
+        let details = warnings.iter().map(|name| {
+            (
+                *name,
+                json!({ "message": "7/90 objects degraded, 3 pgs degraded" }),
+            )
+        });
+        let details: BTreeMap<_, _> = details.collect();
+        let ceph = json!({ "health": "HEALTH_WARN", "details": details, "lastChecked": "noon" });
+        let pods = make_members("app", &["a", "b"]);
+        judge_objects("Rook", json!({ "status": { "ceph": ceph } }), &pods, &[])
+    };
+    let before = make_ceph(&["MON_DISK_LOW"]);
+    assert_eq!(find_set(&before).checked_at.as_deref(), Some("noon"));
+    assert_eq!(find_set(&before).status, "HEALTH_WARN");
+    assert!(!is_worse(
+        &make_ceph(&["MON_DISK_LOW", "OSD_FLAGS"]),
+        &before
+    ));
+
+    let degraded = make_ceph(&["PG_DEGRADED"]);
+    assert!(is_worse(&degraded, &before));
+    assert!(before.list_last_copies(&make_disks("a")).is_empty());
+    assert_eq!(degraded.list_last_copies(&make_disks("a")).len(), 1);
+    assert_eq!(
+        find_set(&degraded).describe(),
+        "default/db has 2 members (PG_DEGRADED, 3 pgs degraded)"
+    );
+}
+
+#[test]
+fn a_switchover_or_a_missing_instance_is_worse() {
+    let before = make_postgres(&["a", "b", "c"], "db-1");
+    assert!(!find_set(&before).is_worse_than(None));
+    assert!(is_worse(&make_postgres(&["a", "b", "c"], "db-2"), &before));
+
+    let mut short = make_postgres(&["a", "b"], "db-1");
+    assert!(is_worse(&short, &before));
+    short.keep_better(before.clone());
+    assert_eq!(short, before);
+}
+
+#[test]
+fn elasticsearch_may_not_get_worse_than_its_start() {
+    let make_cluster = |health: &str| {
+        let pods = make_members("elasticsearch.k8s.elastic.co/cluster-name", &["a", "b"]);
+        let spec = json!({ "nodeSets": [{ "count": 1 }, { "count": 1 }] });
+        let cluster = json!({ "spec": spec, "status": { "health": health } });
+        judge_objects("Elasticsearch", cluster, &pods, &[])
+    };
+    assert_eq!(find_set(&make_cluster("green")).wanted, Some(2));
+    assert!(is_worse(&make_cluster("yellow"), &make_cluster("green")));
+    assert!(!is_worse(&make_cluster("yellow"), &make_cluster("yellow")));
+    assert!(is_worse(&make_cluster("red"), &make_cluster("yellow")));
+}
+
+#[test]
+fn a_member_of_sharded_data_is_never_spare() {
+    let pods = make_members("strimzi.io/cluster", &["a", "b"]);
+    let kafka = judge_objects("Strimzi", json!({}), &pods, &[]);
+    assert!(
+        kafka
+            .find_spare_copy("default/a", &make_disks("a"))
+            .is_none()
+    );
+    let notes = kafka.describe_outages(&["a", "b"]);
+    assert_eq!(
+        notes[0],
+        "default/db: 2 members, 1 while one of its nodes is down"
+    );
+    assert!(notes[1].contains("in sync"), "{notes:?}");
+
+    let postgres = make_postgres(&["a", "b"], "db-1");
+    assert!(
+        postgres
+            .find_spare_copy("default/a", &make_disks("a"))
+            .is_some()
+    );
+}
+
+#[test]
+fn a_copy_on_a_network_volume_outlives_its_node() {
+    let data = make_postgres(&["a"], "db-1");
+    assert_eq!(data.list_last_copies(&make_disks("a")), ["default/db"]);
+
+    let no_claims = NodeDisks {
+        node: "a".to_owned(),
+        ..NodeDisks::default()
+    };
+    assert!(data.list_last_copies(&no_claims).is_empty());
+}
+
+#[test]
+fn nodes_that_share_a_set_never_go_at_once() {
+    let mut data = make_postgres(&["a", "b", "c"], "db-1");
+    assert_eq!(data.keep_apart(&["a", "b", "x"], &[]), ["a", "x"]);
+    assert_eq!(data.keep_apart(&["b", "x"], &["c"]), ["x"]);
+
+    data.unread
+        .insert("Rook".to_owned(), UnreadReason::default());
+    assert_eq!(data.keep_apart(&["x", "y"], &[]), ["x"]);
+}
+
+#[test]
+fn a_tenants_object_is_data_and_counts_only_in_its_namespace() {
+    let mut pods = make_members("cnpg.io/cluster", &["a", "b"]);
+    pods[1]["metadata"]["namespace"] = json!("other");
+    let status = json!({ "phase": "{{ 6 * 7 }}", "currentPrimary": "a", "targetPrimary": "a" });
+    let cluster = json!({ "spec": { "instances": 2 }, "status": status });
+    let data = judge_objects("CloudNativePG", cluster, &pods, &[]);
+    assert_eq!(
+        find_set(&data).describe(),
+        "default/db has 1 of 2 copies ({{ 6 * 7 }})"
+    );
+
+    let empty = judge_objects("CloudNativePG", json!({}), &[], &[]);
+    assert!(!find_set(&empty).is_safe);
+}
+
+#[test]
+fn a_wrong_rule_is_refused_by_name() {
+    let refuse = |rule: Json| {
+        let refusal = parse_rules(&[json!({ "Redis": rule })]).expect_err("a refusal");
+        assert!(refusal.message.contains("the rule Redis"), "{refusal:?}");
+        refusal.message
+    };
+    let pods = json!({ "resource": "pods" });
+    assert!(
+        refuse(json!({ "resource": "a.b", "copies": pods, "save_when": "" })).contains("save_when")
+    );
+    assert!(
+        refuse(json!({ "resource": "a.b", "copies": pods, "safe_when": ["1 +"] }))
+            .contains("`1 +`")
+    );
+    assert!(
+        refuse(json!({ "resource": "a.b", "copies": { "resource": "c.b" } })).contains("`node`")
+    );
+}
