@@ -220,9 +220,18 @@ impl<'a> SystemSets<'a> {
         let label = templar.evaluate_text(rule.name.as_ref());
         let label = label.filter(|text| text.split('/').all(is_plain));
 
-        let is_safe = templar.check_condition(&rule.safe_when);
-        let status = templar.evaluate_text(rule.status.as_ref());
         let warnings = templar.evaluate(rule.warnings.as_ref()).unwrap_or_default();
+        let checked_at = templar.evaluate_text(rule.checked_at.as_ref());
+        // An unknown list of warnings is not an empty one, and a verdict of unknown age proves nothing.
+        let is_safe = if rule.warnings.is_some() && !warnings.is_array() {
+            Err("the rule's `warnings` gives no list".to_owned())
+        } else if rule.checked_at.is_some() && checked_at.is_none() {
+            Err("the rule's `checked_at` gives no value".to_owned())
+        } else {
+            templar.check_condition(&rule.safe_when)
+        };
+
+        let status = templar.evaluate_text(rule.status.as_ref());
         let wanted = templar.evaluate_text(rule.wanted.as_ref());
         let set = DataSet {
             system: self.system.to_owned(),
@@ -234,7 +243,7 @@ impl<'a> SystemSets<'a> {
             is_safe: is_safe == Ok(true),
             warnings: items(&warnings).map(to_text).collect(),
             status: is_safe.err().or(status).unwrap_or_default(),
-            checked_at: templar.evaluate_text(rule.checked_at.as_ref()),
+            checked_at,
             timeout: rule.timeout.unwrap_or(DEFAULT_TIMEOUT),
         };
         self.sets.entry(namespace).or_default().insert(name, set);

@@ -6,7 +6,8 @@ Longhorn:
   name: >-
     item.status.kubernetesStatus.namespace ~ '/' ~ item.status.kubernetesStatus.pvcName
     if item.status.kubernetesStatus.pvcName | default('') else item.metadata.name
-  # A volume that was never used has no data, and none of its replicas was ever healthy.
+  # A volume that was never used has no data, and none of its replicas was ever healthy. Longhorn sets
+  # actualSize from the snapshots of a running engine, and keeps it while the volume is detached.
   skip_when: item.status.state == 'detached' and item.status.actualSize == 0
   wanted: item.spec.numberOfReplicas
   # "Not degraded" is too weak, because a volume that is being attached is `unknown` too.

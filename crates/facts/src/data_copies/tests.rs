@@ -246,6 +246,21 @@ fn a_tenants_object_is_data_and_counts_only_in_its_namespace() {
 }
 
 #[test]
+fn a_verdict_with_an_unknown_part_is_not_safe() {
+    let is_safe = |field: &str, status: Json| {
+        let rule = json!({ "resource": "a.b", "copies": { "resource": "pods" }, field: "item.status.value" });
+        let rules = parse_rules(&[json!({ "Redis": rule })]).expect("a rule");
+        let mut sets = SystemSets::new("Redis", &rules["Redis"]);
+        sets.add_set(&json!({ "status": status }));
+        sets.into_sets()[0].1.is_safe
+    };
+    assert!(is_safe("warnings", json!({ "value": [] })));
+    assert!(!is_safe("warnings", json!({})));
+    assert!(is_safe("checked_at", json!({ "value": "noon" })));
+    assert!(!is_safe("checked_at", json!({})));
+}
+
+#[test]
 fn a_wrong_rule_is_refused_by_name() {
     let refuse = |rule: Json| {
         let refusal = parse_rules(&[json!({ "Redis": rule })]).expect_err("a refusal");
