@@ -293,7 +293,7 @@ fn is_of_operator(pod: &Pod) -> bool {
         && owner.is_some_and(|owner| !["v1", "apps/v1"].contains(&owner.api_version.as_str()))
 }
 
-fn list_ready_nodes(nodes: &[Node]) -> BTreeSet<&str> {
+pub(crate) fn list_ready_nodes(nodes: &[Node]) -> BTreeSet<&str> {
     let ready = nodes.iter().filter(|one| is_ready(one));
     ready.map(node::name).collect()
 }

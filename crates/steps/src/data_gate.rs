@@ -4,14 +4,19 @@
 use crate::maintenance_cordon;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::kube::{KubeClient, Node, is_ready};
-use kopsrun_facts::data_copies::{ApplicationData, DEFAULT_TIMEOUT, DataSet, NodeDisks};
+use kopsrun_facts::connections::RunConnections;
+use kopsrun_facts::data_copies::{
+    ApplicationData, CopyReader, DEFAULT_TIMEOUT, DataSet, NodeDisks,
+};
 use kopsrun_facts::node;
 use kopsrun_facts::volumes::{ClaimedVolumes, LocalVolume};
+use kopsrun_journal::RunSummary;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::intents::read_intent;
 use kopsrun_step_engine::variables::KOPSRUN_IGNORED_COPIES;
 use kopsrun_step_engine::wording::{format_duration, list_some};
 use kopsrun_step_engine::{OperationError, RunContext, WaitControl};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,7 +25,7 @@ use std::time::Duration;
 /// had no data sets.
 const BASELINE: &str = "copies.json";
 /// The age at which the baseline of an earlier attempt is ignored.
-pub(crate) const MAX_BASELINE_AGE: SignedDuration = SignedDuration::from_hours(24);
+const MAX_BASELINE_AGE: SignedDuration = SignedDuration::from_hours(24);
 const PAUSE: Duration = Duration::from_secs(2);
 /// The time limit for a gate that stays closed without any progress to show.
 const CLOSED_LIMIT: Duration = Duration::from_secs(DEFAULT_TIMEOUT);
@@ -68,9 +73,8 @@ pub async fn record_baseline(
     command: &str,
     reduced: &[String],
 ) -> Result<(), OperationError> {
-    let now = Timestamp::now();
     let mut baseline = CopyBaseline {
-        since: now,
+        since: Timestamp::now(),
         data: ApplicationData::read(&cx.site, kube).await?,
         touched: BTreeSet::new(),
         reduced: reduced.iter().cloned().collect(),
@@ -79,29 +83,51 @@ pub async fn record_baseline(
         return Ok(());
     }
 
-    let earlier = if has_baseline(cx) {
-        Some(CopyBaseline::read(cx)?)
-    } else {
-        let found = cx.find_intent(&[command], BASELINE, |_| true)?;
-        found.map(|(_, earlier)| earlier)
-    };
-    if let Some(earlier) = earlier
-        && now.duration_since(earlier.since) < MAX_BASELINE_AGE
-    {
+    let earlier = find_earlier_baseline(cx, command, BASELINE, |one: &CopyBaseline| one.since)?;
+    if let Some((_, earlier)) = earlier {
         baseline.continue_from(earlier);
     }
     baseline.write(cx)
 }
 
-/// Returns true if the run has found data sets.
-pub(crate) fn has_baseline(cx: &RunContext) -> bool {
-    cx.run.dir().join(BASELINE).exists()
+/// Returns the baseline `file` of this run or of an unfinished attempt of `command`, with that run.
+/// Returns `None` if there is none, or if the first attempt began more than a day ago.
+pub(crate) fn find_earlier_baseline<T: DeserializeOwned>(
+    cx: &RunContext,
+    command: &str,
+    file: &str,
+    read_start: impl Fn(&T) -> Timestamp,
+) -> Result<Option<(RunSummary, T)>, OperationError> {
+    let found = cx.find_intent(&[command], file, |_| true)?;
+    Ok(found.filter(|(_, baseline)| {
+        Timestamp::now().duration_since(read_start(baseline)) < MAX_BASELINE_AGE
+    }))
+}
+
+/// Returns true if a node with a copy of some data has passed the gate in this run.
+pub(crate) fn has_touched_data(cx: &RunContext) -> Result<bool, OperationError> {
+    Ok(!CopyBaseline::read(cx)?.touched.is_empty())
 }
 
 /// Returns false for a node that has failed, or that an earlier run has left half done. It may be the
 /// very reason for an alert or for a missing copy. A person's cordon stops no copy.
-pub fn must_pass_gate(site: &ClusterSite, node: &Node) -> bool {
+fn must_pass_gate(site: &ClusterSite, node: &Node) -> bool {
     is_ready(node) && !maintenance_cordon::has_half_done_node(site, std::slice::from_ref(node))
+}
+
+/// Returns those of the nodes that exist, and that [`must_pass_gate`].
+pub async fn list_gated<'a>(
+    cx: &RunContext,
+    names: &[&'a str],
+) -> Result<Vec<&'a str>, OperationError> {
+    let mut gated = Vec::new();
+    for name in names {
+        let node = cx.kube().await?.node(name).await?;
+        if node.is_some_and(|node| must_pass_gate(&cx.site, &node)) {
+            gated.push(*name);
+        }
+    }
+    Ok(gated)
 }
 
 /// Says which data sets a wait is about. A tenant's object holds up only the nodes of its copies.
@@ -249,6 +275,10 @@ pub async fn wait_for_copies(
     kube: &KubeClient,
     awaited: AwaitedData<'_>,
 ) -> Result<(), OperationError> {
+    if let AwaitedData::OnNodes([]) | AwaitedData::StillOnNodes([]) = awaited {
+        return Ok(());
+    }
+    let reader = CopyReader::new(&cx.site)?;
     let mut watch = RebuildWatch {
         baseline: CopyBaseline::read(cx)?,
         awaited,
@@ -260,7 +290,7 @@ pub async fn wait_for_copies(
     let mut wait = cx.wait().begin("the copies of the data");
     loop {
         let began = wait.duration();
-        let read = Box::pin(ApplicationData::read(&cx.site, kube));
+        let read = Box::pin(reader.read_data(kube));
         let holdups = match cx.wait().unless_stopped(read).await? {
             Ok(now) => {
                 let holdups = watch.list_holdups(&now);
@@ -294,6 +324,14 @@ pub async fn wait_for_copies(
     }
 }
 
+/// Asks Prometheus once. Returns why the `gate` is closed, if there is one and it is.
+pub(crate) async fn ask_prometheus(gate: Option<&(String, String)>) -> Result<(), String> {
+    match gate {
+        Some((url, query)) => kopsrun_health::prometheus::gate(url, query).await,
+        None => Ok(()),
+    }
+}
+
 /// Waits until the query of `gate`, a Prometheus URL and a query, has no result.
 ///
 /// # Errors
@@ -302,10 +340,10 @@ pub async fn wait_for_prometheus(
     gate: Option<&(String, String)>,
     wait: WaitControl<'_>,
 ) -> Result<(), OperationError> {
-    let Some((url, query)) = gate else {
+    if gate.is_none() {
         return Ok(());
-    };
-    let probe = async || Ok(kopsrun_health::prometheus::gate(url, query).await);
+    }
+    let probe = async || Ok(ask_prometheus(gate).await);
     let on_timeout =
         |why| OperationError::new(why).hint("run the same command again to wait longer");
     wait.until("the gate", PAUSE, CLOSED_LIMIT, probe, on_timeout)
@@ -365,6 +403,27 @@ pub async fn check_last_copies(
     refuse_last_copies(&data, &list_disks(name, &volumes))
 }
 
+/// Reads the data sets, and refuses if the node has the only copy from which missing ones can be
+/// rebuilt.
+///
+/// # Errors
+/// It has, or the cluster can't be read.
+pub async fn check_rebuild_sources(
+    site: &ClusterSite,
+    kube: &KubeClient,
+    name: &str,
+) -> Result<(), OperationError> {
+    let data = ApplicationData::read(site, kube).await?;
+    let sets = data.list_rebuilt_from(name);
+    if sets.is_empty() {
+        return Ok(());
+    }
+    Err(OperationError::new(format!(
+        "only {name} has a healthy copy: {}",
+        list_some(sets.iter().map(|set| set.describe()))
+    )))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -389,7 +448,7 @@ mod tests {
         };
         ApplicationData {
             sets: [("db".to_owned(), set)].into(),
-            unread: BTreeMap::new(),
+            ..ApplicationData::default()
         }
     }
 

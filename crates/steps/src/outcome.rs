@@ -1,7 +1,7 @@
 //! Checks the cluster's health before the first change and after the last one. The driver does this
 //! itself, whatever the steps have reported.
 
-use crate::data_gate::{self, AwaitedData, MAX_BASELINE_AGE};
+use crate::data_gate::{self, AwaitedData, find_earlier_baseline};
 use crate::drain::advise_downtime;
 use futures::future::join_all;
 use jiff::Timestamp;
@@ -234,12 +234,10 @@ impl<'a> ClusterWatch<'a> {
         };
         let mut health = self.cx.read_before_steps(Box::pin(read)).await?;
 
-        let is_recent = |baseline: &WorkloadBaseline| {
-            Timestamp::now().duration_since(baseline.since) < MAX_BASELINE_AGE
-        };
-        let earlier = self.cx.find_intent(&[command], BASELINE, |_| true)?;
+        let read_start = |baseline: &WorkloadBaseline| baseline.since;
+        let earlier = find_earlier_baseline(self.cx, command, BASELINE, read_start)?;
         let mut since = Timestamp::now();
-        if let Some((run, mut earlier)) = earlier.filter(|(_, baseline)| is_recent(baseline)) {
+        if let Some((run, mut earlier)) = earlier {
             health.workloads.keep_better(&earlier.workloads);
             since = earlier.since;
             // A host on which nothing runs may have left the cluster meanwhile.
@@ -329,7 +327,7 @@ impl<'a> ClusterWatch<'a> {
     /// Waits for the rebuilds that the last nodes have caused. The next command would take data
     /// that are still being rebuilt for unhealthy from the start, and would not wait for them.
     async fn wait_for_rebuilds(&self, effects: &PlanEffects) -> Result<(), OperationError> {
-        if !data_gate::has_baseline(self.cx) {
+        if !data_gate::has_touched_data(self.cx)? {
             return Ok(());
         }
         let probe = async || Ok(self.connect_again(effects).await.map_err(|why| why.message));

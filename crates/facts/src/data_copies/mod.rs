@@ -6,6 +6,7 @@ mod rules;
 #[cfg(test)]
 mod tests;
 
+pub use read::CopyReader;
 pub use rules::DEFAULT_TIMEOUT;
 
 use kopsrun_step_engine::wording::{count_of, list_some};
@@ -60,6 +61,13 @@ pub struct ApplicationData {
     pub sets: BTreeMap<String, DataSet>,
     /// The systems that are installed, but whose sets are unknown.
     pub unread: BTreeMap<String, UnreadReason>,
+    /// The names of the systems and sets that the inventory excludes.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub ignored: BTreeSet<String>,
+    /// A sentence for each setting of the inventory that has no effect, and may be mistyped. They
+    /// are not recorded, because they quote the inventory.
+    #[serde(skip)]
+    pub unused_settings: Vec<String>,
 }
 
 /// A node, with the claims whose volumes are on its machine, as `namespace/name`.

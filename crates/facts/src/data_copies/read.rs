@@ -4,27 +4,28 @@
 use super::rules::{CopyRule, PODS, SystemSets, parse_rules};
 use super::{ApplicationData, DataSet, UnreadReason};
 use crate::api_resources::{ServedResource, encode_segment, list_group_resources};
-use crate::node;
 use crate::settings::{items, to_text};
+use crate::workloads::list_ready_nodes;
 use futures::future::join_all;
-use kopsrun_cluster::kube::{KubeClient, is_ready};
+use kopsrun_cluster::kube::{KubeClient, Node};
+use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::variables::{KOPSRUN_COPY_RULES, KOPSRUN_IGNORED_COPIES, Variable};
-use kopsrun_step_engine::{OperationError, groups};
 use serde_json::Value as Json;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::OnceCell;
 
-/// Returns the values that a variable has on the control-plane hosts and on the first worker.
+/// Returns the different values that a variable has. It counts for the whole cluster, whichever
+/// host has it.
 fn list_values(site: &ClusterSite, variable: Variable<Json>) -> Result<Vec<Json>, OperationError> {
-    let mut hosts = groups::control_plane_hosts(site);
-    hosts.extend(groups::workers(site).into_iter().take(1));
-
     let mut values = Vec::new();
-    for host in hosts {
-        values.extend(site.variable(&host, variable)?);
+    for host in site.inventory.hosts() {
+        if let Some(value) = site.variable(&host, variable)?
+            && !values.contains(&value)
+        {
+            values.push(value);
+        }
     }
-    values.dedup();
     Ok(values)
 }
 
@@ -42,52 +43,124 @@ fn list_ignored(site: &ClusterSite) -> Result<BTreeSet<String>, OperationError> 
 }
 
 impl ApplicationData {
-    /// Reads all data sets but the ignored ones.
-    ///
-    /// # Errors
-    /// A rule of the inventory is wrong, or the API server doesn't list its groups. A system whose
-    /// objects can't be read is no error, because its webhook may run on the node to be repaired.
+    /// Reads all data sets once. See [`CopyReader`] for the errors.
     pub async fn read(site: &ClusterSite, kube: &KubeClient) -> Result<Self, OperationError> {
-        let ignored = list_ignored(site)?;
-        let mut rules = parse_rules(&list_values(site, KOPSRUN_COPY_RULES)?)?;
-        rules.retain(|system, _| !ignored.contains(system));
+        CopyReader::new(site)?.read_data(kube).await
+    }
+}
 
+/// Reads the data sets again and again. It parses the rules and finds their resources only once.
+pub struct CopyReader {
+    rules: BTreeMap<String, CopyRule>,
+    /// The systems whose rules come from the inventory.
+    own_systems: BTreeSet<String>,
+    ignored: BTreeSet<String>,
+    served: OnceCell<Vec<ServedResource>>,
+}
+
+impl CopyReader {
+    /// # Errors
+    /// A rule of the inventory is wrong.
+    pub fn new(site: &ClusterSite) -> Result<Self, OperationError> {
+        let added = list_values(site, KOPSRUN_COPY_RULES)?;
+        let entries = added.iter().filter_map(Json::as_object).flatten();
+        Ok(Self {
+            rules: parse_rules(&added)?,
+            own_systems: entries.map(|(system, _)| system.clone()).collect(),
+            ignored: list_ignored(site)?,
+            served: OnceCell::new(),
+        })
+    }
+
+    fn list_active_rules(&self) -> impl Iterator<Item = (&String, &CopyRule)> {
+        let rules = self.rules.iter();
+        rules.filter(|(system, _)| !self.ignored.contains(*system))
+    }
+
+    async fn list_served(&self, kube: &KubeClient) -> Result<Vec<ServedResource>, OperationError> {
         let mut api_groups = Vec::new();
-        for resource in rules.values().flat_map(CopyRule::list_resources) {
-            if resource != PODS {
+        for (_, rule) in self.list_active_rules() {
+            for resource in rule.list_resources().filter(|resource| *resource != PODS) {
                 api_groups.push(resource.split_once('.').map_or("", |parts| parts.1));
             }
         }
+        list_group_resources(kube, Some(&api_groups)).await
+    }
+
+    /// Reads all data sets but the ignored ones.
+    ///
+    /// # Errors
+    /// The API server doesn't list its groups. A system whose objects can't be read is no error,
+    /// because its webhook may run on the node to be repaired.
+    pub async fn read_data(&self, kube: &KubeClient) -> Result<ApplicationData, OperationError> {
         let reader = SystemReader {
             kube,
-            served: list_group_resources(kube, Some(&api_groups)).await?,
-            ready_nodes: OnceCell::new(),
+            served: self
+                .served
+                .get_or_try_init(|| self.list_served(kube))
+                .await?,
+            nodes: OnceCell::new(),
         };
 
+        let mut systems = Vec::new();
         let mut reads = Vec::new();
-        for (system, rule) in &rules {
+        for (system, rule) in self.list_active_rules() {
+            systems.push(system);
             reads.push(reader.read_system(system, rule));
         }
-        let mut data = Self::default();
-        for (system, result) in rules.keys().zip(join_all(reads).await) {
+        let mut data = ApplicationData::default();
+        for (system, result) in systems.into_iter().zip(join_all(reads).await) {
             match result {
                 Ok(sets) => data.sets.extend(sets),
-                Err(why) => drop(
+                Err(why) => {
                     data.unread
-                        .insert(system.clone(), UnreadReason(why.message)),
-                ),
+                        .insert(system.clone(), UnreadReason(why.message));
+                }
             }
         }
-        data.sets.retain(|_, set| !ignored.contains(&set.name));
+
+        data.unused_settings = self.list_unused_settings(&reader, &data);
+        data.ignored.clone_from(&self.ignored);
+        data.sets.retain(|_, set| !self.ignored.contains(&set.name));
         Ok(data)
+    }
+
+    /// Returns a sentence for each rule and each ignored name of the inventory that has no effect.
+    fn list_unused_settings(
+        &self,
+        reader: &SystemReader<'_>,
+        data: &ApplicationData,
+    ) -> Vec<String> {
+        let mut unused = Vec::new();
+        for (system, rule) in self.list_active_rules() {
+            if self.own_systems.contains(system) && reader.find_path(&rule.resource, "").is_none() {
+                unused.push(format!(
+                    "the rule {system} in `{KOPSRUN_COPY_RULES}` has no effect: the cluster doesn't serve {}",
+                    rule.resource
+                ));
+            }
+        }
+
+        // The name may be that of a set which could not be read.
+        if !data.unread.is_empty() {
+            return unused;
+        }
+        for name in &self.ignored {
+            if !self.rules.contains_key(name) && !data.sets.values().any(|set| set.name == *name) {
+                unused.push(format!(
+                    "{name} in `{KOPSRUN_IGNORED_COPIES}` has no effect: it is neither a data set nor a system"
+                ));
+            }
+        }
+        unused
     }
 }
 
 struct SystemReader<'a> {
     kube: &'a KubeClient,
-    served: Vec<ServedResource>,
-    /// The names of the Ready nodes. They are listed only if a system has objects.
-    ready_nodes: OnceCell<BTreeSet<String>>,
+    served: &'a [ServedResource],
+    /// They are listed only if a system has objects.
+    nodes: OnceCell<Vec<Node>>,
 }
 
 impl SystemReader<'_> {
@@ -105,12 +178,6 @@ impl SystemReader<'_> {
         Some(format!("{path}?labelSelector={}", encode_segment(selector)))
     }
 
-    async fn list_ready_nodes(&self) -> Result<BTreeSet<String>, OperationError> {
-        let nodes = self.kube.nodes().await?;
-        let ready = nodes.iter().filter(|one| is_ready(one));
-        Ok(ready.map(|one| node::name(one).to_owned()).collect())
-    }
-
     async fn read_system(
         &self,
         system: &str,
@@ -126,8 +193,7 @@ impl SystemReader<'_> {
             return Ok(Vec::new());
         }
 
-        let ready = self.ready_nodes.get_or_try_init(|| self.list_ready_nodes());
-        let ready = ready.await?;
+        let ready = list_ready_nodes(self.nodes.get_or_try_init(|| kube.nodes()).await?);
         let resource = &rule.copies.resource;
         let path = self.find_path(resource, &rule.copies.selector);
         let path = path.ok_or_else(|| OperationError::new(format!("{resource} is not served")))?;

@@ -22,7 +22,7 @@ fn judge_objects(system: &str, object: Json, copies: &[Json], engines: &[Json]) 
     }
     ApplicationData {
         sets: sets.into_sets().into_iter().collect(),
-        unread: BTreeMap::new(),
+        ..ApplicationData::default()
     }
 }
 

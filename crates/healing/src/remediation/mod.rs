@@ -18,7 +18,6 @@ use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::kube::{Node, NodeCordon, NodeTaint, cordoned_by, is_ready, system_info};
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_facts::controllers;
-use kopsrun_facts::data_copies::ApplicationData;
 use kopsrun_facts::etcd::host_members;
 use kopsrun_facts::etcd::status;
 use kopsrun_facts::fence::describe_machine;
@@ -26,7 +25,6 @@ use kopsrun_facts::node::parse_labels as written;
 use kopsrun_journal::NullSink;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::variables::KOPSRUN_IGNORED_COPIES;
-use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationError, WaitControl};
 use kopsrun_steps::data_gate;
 use kopsrun_steps::taints::retaint;
@@ -163,27 +161,16 @@ impl Remediator {
         sick_node: &RemediationTarget<'_>,
         kind: StepKind,
     ) -> Option<ActionResult> {
-        let why = self.check_copies(sick_node.name, kind).await.err()?;
+        let kube = &self.healing_store.kube;
+        let checked = if kind == StepKind::Replace {
+            data_gate::check_last_copies(&self.site, kube, sick_node.name).await
+        } else {
+            data_gate::check_rebuild_sources(&self.site, kube, sick_node.name).await
+        };
+        let why = checked.err()?;
         Some(ActionResult::Deferred(format!(
             "{}; to go on at the risk of these data, name them in `{KOPSRUN_IGNORED_COPIES}`",
             why.message
-        )))
-    }
-
-    async fn check_copies(&self, name: &str, kind: StepKind) -> Result<(), OperationError> {
-        let kube = &self.healing_store.kube;
-        if kind == StepKind::Replace {
-            return data_gate::check_last_copies(&self.site, kube, name).await;
-        }
-
-        let data = ApplicationData::read(&self.site, kube).await?;
-        let sets = data.list_rebuilt_from(name);
-        if sets.is_empty() {
-            return Ok(());
-        }
-        Err(OperationError::new(format!(
-            "only {name} has a healthy copy: {}",
-            list_some(sets.iter().map(|set| set.describe()))
         )))
     }
 

@@ -273,9 +273,9 @@ impl ApplyContext {
             let named = || nodes.iter().find(|one| node::name(one) == host);
             node::find(&cx.site, &nodes, host).or_else(named)
         });
-        let serving = own.filter(|one| data_gate::must_pass_gate(&cx.site, one));
-        let names: Vec<_> = serving.map(node::name).collect();
-        data_gate::wait_for_copies(cx, kube, AwaitedData::OnNodes(&names)).await
+        let names: Vec<_> = own.map(node::name).collect();
+        let gated = data_gate::list_gated(cx, &names).await?;
+        data_gate::wait_for_copies(cx, kube, AwaitedData::OnNodes(&gated)).await
     }
 
     /// Runs `actions[0]`. The other `actions` are those that follow it in the plan.

@@ -143,19 +143,19 @@ impl RollingContext {
         let results = join_all(wave.iter().map(|target| self.check_node_works(target))).await;
         results.into_iter().collect::<Result<(), _>>()?;
 
+        let kube = self.cx.kube().await?;
         let mut gated = Vec::new();
         if restarts.contains(&None) || wave.iter().any(|target| target.is_node) {
             // The copies come first, because their rebuild may take longer than pods are awaited.
-            gated = self.list_gated(wave).await?;
-            self.wait_for_copies(&gated, AwaitedData::OnNodes).await?;
+            gated = data_gate::list_gated(&self.cx, &names(wave)).await?;
+            data_gate::wait_for_copies(&self.cx, kube, AwaitedData::OnNodes(&gated)).await?;
             self.check_workloads(wave, running).await?;
         }
         let is_in_wave = |host: &str| wave.iter().any(|target| target.host == host);
         self.wait_for_package_managers(is_in_wave).await?;
 
         // Check again, because the checks above may have taken minutes.
-        self.wait_for_copies(&gated, AwaitedData::StillOnNodes)
-            .await?;
+        data_gate::wait_for_copies(&self.cx, kube, AwaitedData::StillOnNodes(&gated)).await?;
         self.can_take_down(wave, running).await
     }
 
@@ -169,32 +169,6 @@ impl RollingContext {
             is_begun = is_begun && self.is_half_done(&target.name).await?;
         }
         self.can_go_on(wave, running, is_begun).await
-    }
-
-    /// Returns the nodes of `wave` whose data are waited for.
-    async fn list_gated<'a>(
-        &self,
-        wave: &'a [RollingTarget],
-    ) -> Result<Vec<&'a str>, OperationError> {
-        let mut nodes = Vec::new();
-        for name in names(wave) {
-            let node = self.cx.kube().await?.node(name).await?;
-            if node.is_some_and(|node| data_gate::must_pass_gate(&self.cx.site, &node)) {
-                nodes.push(name);
-            }
-        }
-        Ok(nodes)
-    }
-
-    async fn wait_for_copies<'a>(
-        &self,
-        nodes: &'a [&'a str],
-        select: fn(&'a [&'a str]) -> AwaitedData<'a>,
-    ) -> Result<(), OperationError> {
-        if nodes.is_empty() {
-            return Ok(());
-        }
-        data_gate::wait_for_copies(&self.cx, self.cx.kube().await?, select(nodes)).await
     }
 
     /// Waits until the pods of finished nodes are back, and checks that the pods of `wave` can
@@ -344,7 +318,9 @@ impl RollingContext {
 
         let probe = async || {
             Ok(match self.exceeded_limit(wave, running).await {
-                Ok(None) => Ok(()),
+                Ok(None) if is_begun => Ok(()),
+                // An alert may have begun during this wait.
+                Ok(None) => data_gate::ask_prometheus(self.options.drain.gate.as_ref()).await,
                 Ok(Some(why)) => Err(why),
                 Err(error) => Err(error.message),
             })

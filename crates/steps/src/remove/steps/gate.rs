@@ -19,11 +19,15 @@ async fn run(removal: &RemoveContext) -> Result<String, OperationError> {
     let kube = cx.kube().await?;
     let name = removal.node.as_str();
 
-    let node = removal.node().await?;
-    let is_in_service = node.is_some_and(|node| data_gate::must_pass_gate(&cx.site, &node));
+    let gated = data_gate::list_gated(cx, &[name]).await?;
+    let is_in_service = !gated.is_empty();
     if is_in_service {
+        data_gate::wait_for_copies(cx, kube, AwaitedData::OnNodes(&gated)).await?;
         data_gate::wait_for_prometheus(removal.drain.gate.as_ref(), cx.wait()).await?;
-        data_gate::wait_for_copies(cx, kube, AwaitedData::OnNodes(&[name])).await?;
+    }
+    // A copy may have failed during the wait for Prometheus.
+    if removal.drain.gate.is_some() {
+        data_gate::wait_for_copies(cx, kube, AwaitedData::StillOnNodes(&gated)).await?;
     }
 
     if removal.keeps_last_copies {
