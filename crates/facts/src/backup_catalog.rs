@@ -9,6 +9,7 @@ use kopsrun_backup::{
     BackupError, BackupSet, ClusterFingerprint, DrillVerification, KnownCluster, SetDirectory,
     SetListing, UnpackDirectory,
 };
+use kopsrun_cluster::machine::layout::KUBESPRAY_PKI;
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::BackupLocations;
 use serde::{Deserialize, Serialize};
@@ -117,6 +118,9 @@ pub struct ListedSet {
     /// True if the set has all files of a control plane in static pods, and etcd is none of them.
     #[serde(default)]
     pub has_external_etcd: bool,
+    /// True if a control-plane node has its keys where kubespray puts them.
+    #[serde(default)]
+    pub is_of_kubespray: bool,
     /// The version of the API servers, or `None` if the set doesn't record it.
     #[serde(default)]
     pub kubernetes_version: Option<String>,
@@ -185,6 +189,12 @@ fn has_external_etcd(manifest: &SetManifest) -> bool {
         && manifest.is_complete()
 }
 
+fn is_of_kubespray(manifest: &SetManifest) -> bool {
+    let authority = format!("{KUBESPRAY_PKI}/ca.crt");
+    let archives = manifest.control_planes(&[]);
+    archives.iter().any(|node| node.file(&authority).is_some())
+}
+
 impl ListedSet {
     /// Returns `None` if the set has no snapshot, or lacks one of its files.
     fn new(set: &BackupSet) -> Option<Self> {
@@ -201,6 +211,7 @@ impl ListedSet {
             cluster_id: snapshot.cluster_id.clone(),
             revision: snapshot.summary.revision,
             has_stacked_control_plane: set.manifest.has_stacked_control_plane(),
+            is_of_kubespray: is_of_kubespray(&set.manifest),
             has_external_etcd: has_external_etcd(&set.manifest),
             kubernetes_version: set.manifest.kubernetes_version.clone(),
             lacks_api_check: verification

@@ -3,10 +3,12 @@
 
 use crate::capacity::{ResourceAmount, resource_requests};
 use crate::volumes::ClaimedVolumes;
-use crate::workloads::{has_finished, is_bound_to_node, is_terminating};
+use crate::workloads::{
+    WorkloadSet, has_finished, is_bound_to_node, is_terminating, list_ready_nodes,
+};
 use k8s_openapi::api::core::v1::PodAffinityTerm;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use kopsrun_cluster::kube::{KubeClient, Pod, Redacted, node_of};
+use kopsrun_cluster::kube::{KubeClient, Node, Pod, Redacted, node_of};
 use kopsrun_step_engine::OperationError;
 use kube::core::{ResourceExt, Selector, SelectorExt};
 use serde::{Deserialize, Serialize};
@@ -43,6 +45,43 @@ pub struct PodGroup {
     pub nodes: Vec<String>,
 }
 
+/// Returns true if the pod can move to another node, but its data can't.
+fn leaves_data_behind(pod: &Pod, volumes: &ClaimedVolumes) -> bool {
+    !is_bound_to_node(pod) && volumes.has_unpinned(pod)
+}
+
+/// The results of the one pass over all pods that `doctor` makes.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct WorkloadSurvey {
+    /// A sentence for each workload that has fewer Ready pods than desired.
+    pub short: Vec<String>,
+    /// The same as [`PodCensus::with_host_data`].
+    pub with_host_data: Redacted<Vec<Pod>>,
+}
+
+impl WorkloadSurvey {
+    pub async fn read(
+        kube: &KubeClient,
+        nodes: &[Node],
+        volumes: &ClaimedVolumes,
+    ) -> Result<Self, OperationError> {
+        let ready_nodes = list_ready_nodes(nodes);
+        let mut with_host_data = Vec::new();
+        let workloads = WorkloadSet::read_with(kube, None, |set, pod| {
+            set.count_pod(&pod, &ready_nodes, None);
+            if leaves_data_behind(&pod, volumes) {
+                with_host_data.push(pod);
+            }
+        });
+
+        let short = workloads.await?.find_short().into_values().collect();
+        Ok(Self {
+            short,
+            with_host_data: Redacted::new(with_host_data),
+        })
+    }
+}
+
 impl PodCensus {
     /// Lists all pods of the cluster, one at a time.
     pub async fn read(kube: &KubeClient, volumes: &ClaimedVolumes) -> Result<Self, OperationError> {
@@ -50,7 +89,7 @@ impl PodCensus {
         kube.for_each_pod(None, |pod| {
             let pod = pod.use_to_refuse_or_wait();
             census.count_pod(&pod);
-            if !is_bound_to_node(&pod) && volumes.has_unpinned(&pod) {
+            if leaves_data_behind(&pod, volumes) {
                 census.with_host_data.push(pod);
             }
         })

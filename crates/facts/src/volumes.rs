@@ -1,6 +1,7 @@
 //! Data stored on one machine: local and hostPath volumes, and volumes of drivers such as TopoLVM.
 
-use crate::node::{self, selector::selects_node};
+use crate::node;
+use crate::node::selector::{NodeIndex, selects_node};
 use crate::workloads::{has_finished, pod_label, workload_name};
 use k8s_openapi::api::core::v1::{NodeSelector, PersistentVolume};
 use kopsrun_cluster::kube::{KubeClient, Node, Pod, Redacted, node_of};
@@ -108,12 +109,11 @@ impl ClaimedVolumes {
         let mut found = Vec::new();
         for (claim, volume) in &self.0 {
             let users = list_users(&pods, claim);
-            let path = local_path(volume);
             let is_here = match node_affinity(volume) {
-                None => path.is_some() && !users.is_empty(),
+                None => local_path(volume).is_some() && !users.is_empty(),
                 Some(affinity) => {
-                    selects_node(affinity, own)
-                        && (path.is_some() || names_one_machine(affinity, nodes))
+                    let selected = nodes.iter().filter(|one| selects_node(affinity, one));
+                    selects_node(affinity, own) && is_on_machine(volume, || selected.count())
                 }
             };
             if is_here {
@@ -123,6 +123,36 @@ impl ClaimedVolumes {
 
         found.extend(list_host_paths(&pods).into_iter().map(|(_, volume)| volume));
         found
+    }
+
+    /// Does the work of [`Self::find_local`] for all nodes at once, and returns the volumes by the
+    /// name of their node. `pods` must include those for which [`Self::has_unpinned`] is true.
+    pub fn group_local(&self, nodes: &[Node], pods: &[Pod]) -> BTreeMap<String, Vec<LocalVolume>> {
+        let mut by_node = BTreeMap::<String, Vec<LocalVolume>>::new();
+        let index = NodeIndex::new(nodes);
+        for (claim, volume) in &self.0 {
+            if let Some(affinity) = node_affinity(volume)
+                && is_on_machine(volume, || index.list_selected(affinity).len())
+            {
+                for own in index.list_selected(affinity) {
+                    let volumes = by_node.entry(node::name(own).to_owned()).or_default();
+                    volumes.push(describe_claimed(volume, claim, &[]));
+                }
+            }
+        }
+
+        for pod in pods.iter().filter(|pod| !has_finished(pod)) {
+            let Some(name) = node_of(pod) else { continue };
+            let claimed = self.list_volumes(pod).into_iter().cloned().collect();
+            let own = Self::new(claimed);
+            let pod = [pod];
+            let unpinned = own
+                .list_unpinned(&pod)
+                .into_iter()
+                .map(|(_, volume)| volume);
+            by_node.entry(name.to_owned()).or_default().extend(unpinned);
+        }
+        by_node
     }
 
     /// Returns the volumes that don't pin a pod to its node, with their paths. On another node,
@@ -283,17 +313,15 @@ fn local_path(volume: &PersistentVolume) -> Option<&str> {
     local.or(spec.host_path.as_ref().map(|one| one.path.as_str()))
 }
 
-/// Returns true if the affinity ties a volume to one machine. A cloud disk may also fit only one
-/// node, but its affinity names a zone, and the disk outlives the machine.
-fn names_one_machine(affinity: &NodeSelector, nodes: &[Node]) -> bool {
-    let terms = affinity.node_selector_terms.iter();
+/// Returns true if a volume with a node affinity is on the machines that it selects. A cloud disk
+/// may also fit only one node, but its affinity names a zone, and the disk outlives the machine.
+fn is_on_machine(volume: &PersistentVolume, count_selected: impl FnOnce() -> usize) -> bool {
+    let terms = node_affinity(volume)
+        .into_iter()
+        .flat_map(|one| &one.node_selector_terms);
     let mut keys = terms.flat_map(|term| term.match_expressions.iter().flatten());
-    keys.any(|one| ["node", "host"].iter().any(|word| one.key.contains(word)))
-        && nodes
-            .iter()
-            .filter(|node| selects_node(affinity, node))
-            .count()
-            <= 1
+    let names_machine = keys.any(|one| ["node", "host"].iter().any(|word| one.key.contains(word)));
+    local_path(volume).is_some() || names_machine && count_selected() <= 1
 }
 
 #[cfg(test)]
@@ -305,7 +333,16 @@ mod tests {
 
     fn describe(volumes: Vec<PersistentVolume>, pods: &[Pod]) -> Vec<String> {
         let nodes = ["a", "b"].map(|name| make_node(name, json!({})));
-        let found = ClaimedVolumes::new(volumes).find_local(&nodes[0], &nodes, pods);
+        let volumes = ClaimedVolumes::new(volumes);
+        let found = volumes.find_local(&nodes[0], &nodes, pods);
+
+        let grouped = volumes
+            .group_local(&nodes, pods)
+            .remove("a")
+            .unwrap_or_default();
+        let names =
+            |all: &[LocalVolume]| all.iter().map(|one| one.name.clone()).collect::<Vec<_>>();
+        assert_eq!(names(&grouped), names(&found), "both ways must agree");
         found.into_iter().map(|one| one.description).collect()
     }
 

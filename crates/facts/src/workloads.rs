@@ -116,15 +116,11 @@ impl WorkloadSet {
         kept: &BTreeSet<String>,
     ) -> Result<Self, OperationError> {
         let ready_nodes = list_ready_nodes(nodes);
-        let mut set = Self::default();
-        let pods = kube.for_each_pod(None, |pod| {
-            let pod = pod.use_to_refuse_or_wait();
+        let count = |set: &mut Self, pod: Pod| {
             let is_kept = node_of(&pod).is_some_and(|name| kept.contains(name));
             set.count_pod(&pod, &ready_nodes, (!is_kept).then_some(taken));
-        });
-        let ((), desired) = tokio::try_join!(pods, read_desired(kube, None))?;
-        set.set_desired(desired);
-        Ok(set)
+        };
+        Ok(Self::read_with(kube, None, count).await?)
     }
 
     async fn read_namespace(
@@ -132,9 +128,19 @@ impl WorkloadSet {
         namespace: Option<&str>,
         ready_nodes: &BTreeSet<&str>,
     ) -> Result<Self, KubeError> {
+        let count = |set: &mut Self, pod: Pod| set.count_pod(&pod, ready_nodes, None);
+        Self::read_with(kube, namespace, count).await
+    }
+
+    /// Reads the desired numbers, and gives each pod to `count`, which calls [`Self::count_pod`].
+    pub(crate) async fn read_with(
+        kube: &KubeClient,
+        namespace: Option<&str>,
+        mut count: impl FnMut(&mut Self, Pod) + Send,
+    ) -> Result<Self, KubeError> {
         let mut set = Self::default();
         let pods = kube.for_each_pod(namespace, |pod| {
-            set.count_pod(&pod.use_to_refuse_or_wait(), ready_nodes, None);
+            count(&mut set, pod.use_to_refuse_or_wait());
         });
         let ((), desired) = tokio::try_join!(pods, read_desired(kube, namespace))?;
         set.set_desired(desired);
@@ -153,7 +159,12 @@ impl WorkloadSet {
     }
 
     /// Counts a pod. With `since`, it is Ready only if its containers have started after that time.
-    fn count_pod(&mut self, pod: &Pod, ready_nodes: &BTreeSet<&str>, since: Option<Timestamp>) {
+    pub(crate) fn count_pod(
+        &mut self,
+        pod: &Pod,
+        ready_nodes: &BTreeSet<&str>,
+        since: Option<Timestamp>,
+    ) {
         if has_finished(pod) || is_terminating(pod) {
             return;
         }

@@ -2,9 +2,10 @@
 //!
 //! The state is whatever `doctor` and the plans ask for. So a new fact gets into reports by itself.
 
-use super::doctor::{self, DoctorFinding};
+use super::ReportRun;
+use super::doctor::{self, DoctorReport};
 use kopsrun_cluster::kube::is_ready;
-use kopsrun_facts::{addresses, node, recent_backup};
+use kopsrun_facts::{node, recent_backup};
 use kopsrun_operations::OperationRequest;
 use kopsrun_operations::add_node::AddOptions;
 use kopsrun_operations::fence_node::FenceOptions;
@@ -13,7 +14,7 @@ use kopsrun_operations::renew_certs::RenewOptions;
 use kopsrun_operations::replace_node::ReplaceOptions;
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, StateReader, StateRecording};
 use kopsrun_step_engine::cluster_site::ClusterSite;
-use kopsrun_step_engine::{RunContext, groups};
+use kopsrun_step_engine::{OperationError, groups};
 use kopsrun_steps::drain::DrainSettings;
 use kopsrun_steps::members::MemberChange;
 use kopsrun_steps::remove::{RemoveGoal, RemoveOptions};
@@ -28,12 +29,16 @@ fn is_big_cluster(site: &ClusterSite) -> bool {
 
 /// Returns the findings of `doctor`, and the facts that it and the usual plans have read. Changes
 /// nothing.
-pub async fn record_cluster(cx: &RunContext) -> (Vec<DoctorFinding>, StateRecording) {
-    // The site of a new run would wait for a dead host again for each fact.
-    let cx = &cx.with_site(cx.site.for_report());
-    addresses::observe(&cx.site, None).await;
+///
+/// # Errors
+/// No temporary directory can be written.
+pub async fn record_cluster(
+    site: &ClusterSite,
+) -> Result<(DoctorReport, StateRecording), OperationError> {
+    let run = ReportRun::start(site).await?;
+    let cx = &run.cx;
     let mut reader = StateReader::new(cx);
-    let findings = doctor::read_findings(&cx.site, &mut reader).await;
+    let report = doctor::read_report(cx, &mut reader).await;
     if is_big_cluster(&cx.site) {
         reader = StateReader::new(cx);
     }
@@ -43,7 +48,7 @@ pub async fn record_cluster(cx: &RunContext) -> (Vec<DoctorFinding>, StateRecord
     for request in requests.into_iter().flatten() {
         let _refusal = reader.decide(|state| request.try_plan(cx, state)).await;
     }
-    (findings, StateRecording::new(&reader))
+    Ok((report, StateRecording::new(&reader)))
 }
 
 /// Returns the operations whose plans a report has. In a big cluster, only 20 workers are included,

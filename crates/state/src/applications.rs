@@ -50,6 +50,10 @@ impl StateReader {
 impl ClusterState {
     /// Returns the pods of a node that match the label selector. An empty one matches all.
     pub fn pods_on(&self, node: &str, selector: &str) -> PlanResult<&[Pod]> {
+        if self.is_lost_node(node) {
+            return Ok(&[]);
+        }
+
         let selection = format!("{node} {selector}");
         let node = node.to_owned();
         let selector = selector.to_owned();

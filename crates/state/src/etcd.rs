@@ -63,7 +63,7 @@ impl ClusterState {
         let etcd = self.observe(&["etcd"], async |reader| {
             Ok(EtcdView(reader.read_etcd_view().await?))
         })?;
-        Ok(&etcd.0)
+        self.hide_lost_member(EtcdClusterKind::Main, &etcd.0)
     }
 
     /// Returns the members of kubespray's etcd for events, or `None` if the cluster has none.
@@ -75,7 +75,10 @@ impl ClusterState {
             let view = status::after_election(etcd).await;
             Ok(Some(EtcdView(view.map_err(events::label_failure)?)))
         })?;
-        Ok(etcd.as_ref().map(|etcd| &etcd.0))
+        let view = etcd
+            .as_ref()
+            .map(|etcd| self.hide_lost_member(EtcdClusterKind::Events, &etcd.0));
+        view.transpose()
     }
 
     /// Returns the members of the etcd cluster `kind`. Refuses if there is no such cluster.
@@ -91,9 +94,10 @@ impl ClusterState {
     /// Returns the hosts through which the etcd cluster `kind` is reached.
     pub fn etcd_access(&self, kind: EtcdClusterKind) -> PlanResult<&EtcdAccess> {
         self.etcd_of(kind)?;
-        self.observe(&[&name_etcd_fact(kind, "access")], async move |reader| {
+        let access = self.observe(&[&name_etcd_fact(kind, "access")], async move |reader| {
             Ok(EtcdAccess::new(reader.etcd_of(kind).await?))
-        })
+        })?;
+        self.hide_lost_access(kind, access)
     }
 
     /// Returns true if the raft term and the leader are still the same a moment after the view.

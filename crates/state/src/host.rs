@@ -46,6 +46,7 @@ impl<'a> ClusterHost<'a> {
         key: &[&str],
         read: impl AsyncFnOnce(&StateReader, &str) -> Result<T, OperationError> + 'static,
     ) -> PlanResult<&'a T> {
+        self.state.refuse_lost_host(self.name)?;
         let host = self.name.to_owned();
         let key = [&["hosts", self.name], key].concat();
         self.state
@@ -57,6 +58,7 @@ impl<'a> ClusterHost<'a> {
         key: &[&str],
         read: impl AsyncFnOnce(&RemoteHost) -> Result<T, OperationError> + 'static,
     ) -> PlanResult<&'a T> {
+        self.state.refuse_lost_host(self.name)?;
         let host = self.name.to_owned();
         let key = [&["hosts", self.name], key].concat();
         self.state.observe_secret(&key, async move |reader| {
@@ -95,6 +97,9 @@ impl<'a> ClusterHost<'a> {
 
     /// Returns true if SSH reaches the host within `limit`.
     pub fn is_reachable_within(self, limit: std::time::Duration) -> PlanResult<bool> {
+        if self.state.is_lost_host(self.name) {
+            return Ok(false);
+        }
         let text = format!("{limit:?}");
         let key = ["hosts", self.name, "is_reachable_within", &text];
         let host = self.name.to_owned();

@@ -92,10 +92,10 @@ pub struct OddNodeSummary {
 impl ClusterState {
     /// Compares the Ready nodes of all hosts other than `skipped`. Only the result is kept, because
     /// the files and packages of thousands of nodes don't fit into memory.
-    pub fn odd_nodes(&self, skipped: &[&str]) -> PlanResult<&[OddNodeSummary]> {
+    pub fn odd_nodes(&self, skipped: &[String]) -> PlanResult<&[OddNodeSummary]> {
         self.nodes()?;
         let key = format!("without {skipped:?}");
-        let skipped: Vec<String> = skipped.iter().map(ToString::to_string).collect();
+        let skipped = skipped.to_vec();
 
         self.observe(&["odd_nodes", &key], async move |reader| {
             let inventory = reader.site.inventory.hosts();

@@ -3,7 +3,7 @@
 use super::{ClusterState, PlanResult};
 use kopsrun_facts::api_extensions::{self, UnavailableApi, WebhookService};
 use kopsrun_facts::attachments::AttachmentAge;
-use kopsrun_facts::workloads::WorkloadSet;
+use kopsrun_facts::pod_census::WorkloadSurvey;
 use kopsrun_facts::{api_requests, controllers};
 use serde::{Deserialize, Serialize};
 
@@ -40,16 +40,17 @@ impl ClusterState {
         .map(Vec::as_slice)
     }
 
-    /// Returns a sentence for each workload that has fewer Ready pods than desired.
-    pub fn short_workloads(&self) -> PlanResult<&[String]> {
-        // The closure takes the nodes from the state, so they must have been read before it runs.
+    /// Returns what `doctor` needs of all pods. It is smaller than [`Self::pod_census`], and also
+    /// has the desired numbers.
+    pub fn workload_survey(&self) -> PlanResult<&WorkloadSurvey> {
+        // The closure takes these from the state, so they must have been read before it runs.
+        let volumes = self.volumes();
         self.nodes()?;
-        self.observe(&["short_workloads"], async |reader| {
-            let nodes = reader.state.nodes()?;
-            let workloads = WorkloadSet::read(reader.kube().await?, nodes, None).await?;
-            Ok(workloads.find_short().into_values().collect())
+        volumes?;
+        self.observe(&["workload_survey"], async |reader| {
+            let state = &reader.state;
+            WorkloadSurvey::read(reader.kube().await?, state.nodes()?, state.volumes()?).await
         })
-        .map(Vec::as_slice)
     }
 
     pub fn webhook_services(&self) -> PlanResult<&[WebhookService]> {

@@ -27,6 +27,7 @@
 
 mod applications;
 mod archived_certificates;
+mod assumed_loss;
 mod backups;
 mod certificates;
 mod copied_files;
@@ -65,6 +66,7 @@ mod templates;
 mod unpacked_sets;
 
 pub use archived_certificates::UnpackedHostArchive;
+pub use assumed_loss::AssumedLoss;
 pub use host::ClusterHost;
 pub use plan_result::{PlanChecks, PlanOutcome, PlanResult, PlanStop, collect_all};
 #[cfg(any(test, feature = "test-support"))]
@@ -95,6 +97,8 @@ pub struct ClusterState {
     /// The results of [`Self::compute_once`] in the rounds of the current plan.
     computed: RefCell<BTreeMap<FactKey, Box<dyn Any>>>,
     admission: applications::AdmissionTrials,
+    /// The machine of [`Self::assume_lost`], while that runs.
+    lost_machine: RefCell<Option<AssumedLoss>>,
 }
 
 /// Says where the facts come from, and what they are read for.
@@ -144,6 +148,7 @@ impl ClusterState {
             misses: Cell::new(0),
             computed: RefCell::default(),
             admission: applications::AdmissionTrials::default(),
+            lost_machine: RefCell::default(),
         }
     }
 

@@ -12,6 +12,16 @@ use std::net::IpAddr;
 impl<'a> ClusterHost<'a> {
     /// Returns the host key, or `None` unless SSH refuses the host because of that key.
     pub fn untrusted_key(self) -> PlanResult<Option<&'a UntrustedKey>> {
+        static KEY_OF_NEW_MACHINE: UntrustedKey = UntrustedKey {
+            fingerprint: String::new(),
+            algorithm: String::new(),
+            known: Vec::new(),
+            is_revoked: false,
+        };
+        if self.state.is_lost_host(self.name) {
+            return Ok(Some(&KEY_OF_NEW_MACHINE));
+        }
+
         self.observe_by_name(&["untrusted_key"], async |reader, host| {
             UntrustedKey::read(&reader.site, host).await
         })

@@ -1,20 +1,15 @@
 //! `kopsrun doctor --report`. The report has only the fields that this file lists, so a field that
 //! is added elsewhere can't leak into it.
 
-use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
-use crate::cli::{run_record, slow_hosts};
-use crate::journal::{self, RecordedRun, RunEvent, RunMeta, RunSummary};
+use crate::journal::{self, RunEvent, RunSummary};
 use crate::reports::doctor::{DoctorFinding, FindingCheck, FindingSeverity, FindingSubject};
-use crate::reports::recorded_plans;
 use crate::state::StateRecording;
 use crate::step_engine::cluster_site::ClusterSite;
-use crate::step_engine::{RunContext, RunMode};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::Path;
-use std::sync::Arc;
 use tempfile::NamedTempFile;
 
 /// The number of most recent runs in the report.
@@ -26,6 +21,14 @@ const ACCESS_CHECKS: [FindingCheck; 3] = [
     FindingCheck::Inventory,
     FindingCheck::Ssh,
     FindingCheck::Root,
+];
+
+/// The messages of these checks may quote variables, or the failure of a login.
+const QUOTING_CHECKS: [FindingCheck; 4] = [
+    FindingCheck::Copies,
+    FindingCheck::Fence,
+    FindingCheck::Loss,
+    FindingCheck::Upgrade,
 ];
 
 /// Fails if [`write_report`] would fail for this path, so that nobody waits for the checks in vain.
@@ -70,23 +73,6 @@ pub(super) fn write_report(
     written.map_err(|why| describe_unwritten(path, &why))
 }
 
-/// Runs the checks, and also returns the state from which plans are made.
-pub(super) async fn record_cluster(
-    site: &ClusterSite,
-    context: &CommandContext,
-) -> Result<(Vec<DoctorFinding>, StateRecording), CliFailure> {
-    // Plans need a run, but `doctor` leaves no record.
-    let runs = tempfile::tempdir().map_err(run_record::unwritable)?;
-    let run = RecordedRun::create(runs.path(), RunMeta::new("doctor", &[], Vec::new()), None)?;
-    let mode = RunMode {
-        plan_only: true,
-        yes: false,
-    };
-
-    let cx = RunContext::new(site.clone(), Arc::new(run), mode, context.cancel.clone());
-    slow_hosts::with_notice(site, context, recorded_plans::record_cluster(&cx)).await
-}
-
 fn build_report(
     site: &ClusterSite,
     findings: &[DoctorFinding],
@@ -110,7 +96,7 @@ fn build_report(
         closed.insert(&FindingSubject::Cluster);
     }
     let findings = findings.iter().map(|finding| {
-        let message = (finding.check != FindingCheck::Fence && !closed.contains(&finding.subject))
+        let message = (!QUOTING_CHECKS.contains(&finding.check) && !closed.contains(&finding.subject))
             .then(|| journal::scrub(std::slice::from_ref(&finding.message)).concat());
         json!({ "about": finding.subject, "what": finding.check, "state": finding.severity, "message": message })
     });

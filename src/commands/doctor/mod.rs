@@ -1,6 +1,7 @@
 //! `kopsrun doctor`: checks that the hosts and the cluster have what the other commands need.
 
 mod bug_report;
+mod loss_table;
 
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
@@ -12,7 +13,11 @@ use crate::cli::slow_hosts;
 use crate::cluster::common_cause::group_by_cause;
 use crate::output::color::LineTone;
 use crate::output::report::ReportText;
-use crate::reports::doctor::{self, DoctorFinding, FindingCheck, FindingSeverity, FindingSubject};
+use crate::reports::doctor::{
+    self, DoctorFinding, DoctorReport, FindingCheck, FindingSeverity, FindingSubject, LossForecast,
+};
+use crate::reports::recorded_plans;
+use crate::step_engine::cluster_site::ClusterSite;
 use crate::step_engine::hint::{deduplicate_hints, list_commands};
 use crate::step_engine::wording::count_of;
 use clap::Args;
@@ -22,11 +27,13 @@ use std::path::PathBuf;
 
 const STATE_WIDTH: usize = "warning  ".len();
 const MAX_LINES: usize = 60;
+/// The part of [`MAX_LINES`] that the table of losses may take.
+const MAX_TABLE_LINES: usize = 16;
 
 /// Check hosts and the cluster for problems
 ///
-/// Checks SSH, sudo, clocks, disks, etcd, Kubernetes, workloads, certificates and backups. The exit code is 2 if a check is
-/// BAD.
+/// Checks SSH, sudo, clocks, disks, etcd, Kubernetes, workloads, certificates and backups. Shows what the loss of each node
+/// would do, and the recovery path. The exit code is 2 if a check is BAD.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  kopsrun doctor -i inventory.yml  # problems, worst first, with advice\n  kopsrun doctor -i inventory.yml -v  # also the checks that passed\n  kopsrun doctor -i inventory.yml --report report.json"
@@ -66,35 +73,26 @@ pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, Cli
     };
     block_on(context, async {
         let mut report = None;
-        let findings = if let Some(path) = &args.report {
-            let (findings, recording) = bug_report::record_cluster(&site, context).await?;
+        let checked = if let Some(path) = &args.report {
+            let record = recorded_plans::record_cluster(&site);
+            let (checked, recording) = slow_hosts::with_notice(&site, context, record).await??;
             report = Some((path, recording));
-            findings
+            checked
         } else {
             slow_hosts::with_notice(&site, context, doctor::run_checks(&site)).await?
         };
 
-        // The bug report gets the original findings: it must not hold the login options.
-        let mut shown = findings.clone();
-        for finding in &mut shown {
-            finding.advice = site.hint_completer.complete_hints(&finding.advice);
-        }
-
         match context.format {
-            OutputFormat::Json => {
-                let objects = shown.iter().map(|finding| {
-                    let mut object = serde_json::json!(finding);
-                    object["commands"] = serde_json::json!(list_commands(&finding.advice));
-                    object
-                });
-                context.print_json(&objects.collect())?;
+            OutputFormat::Json => context.print_json(&build_json(&site, &checked))?,
+            OutputFormat::Text => {
+                let is_verbose = context.verbosity > 0;
+                context.print_report(&draw_report(&site, &checked, args.all, is_verbose))?;
             }
-            OutputFormat::Text if args.all || context.verbosity > 0 => {
-                context.print_report(&draw(&shown, context.verbosity > 0))?;
-            }
-            OutputFormat::Text => context.print_report(&draw_short(&shown))?,
         }
 
+        // The bug report gets the findings without the login options that the shown hints have. It
+        // gets no losses, because the refusal of a plan may quote the login of any host.
+        let findings = checked.findings;
         if let Some((path, recording)) = report {
             bug_report::write_report(&context.absolute_path(path), &site, &findings, &recording)?;
             if context.format == OutputFormat::Text {
@@ -110,6 +108,57 @@ pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, Cli
             .any(|finding| finding.severity == FindingSeverity::Bad);
         Ok(if bad { ExitKind::Failed.code() } else { 0 })
     })
+}
+
+/// Adds the typed options to the commands in the hints.
+fn complete_hints(site: &ClusterSite, mut finding: DoctorFinding) -> DoctorFinding {
+    finding.advice = site.hint_completer.complete_hints(&finding.advice);
+    finding
+}
+
+fn build_json(site: &ClusterSite, report: &DoctorReport) -> serde_json::Value {
+    let build_object = |finding: DoctorFinding| {
+        let finding = complete_hints(site, finding);
+        let mut object = serde_json::json!(finding);
+        object["commands"] = serde_json::json!(list_commands(&finding.advice));
+        object
+    };
+    let losses = report.losses.iter().map(|loss| {
+        let mut object = build_object(loss.to_finding());
+        loss_table::add_json_fields(&mut object, loss);
+        object
+    });
+    report
+        .findings
+        .iter()
+        .cloned()
+        .map(build_object)
+        .chain(losses)
+        .collect()
+}
+
+fn draw_report(
+    site: &ClusterSite,
+    report: &DoctorReport,
+    shows_all: bool,
+    is_verbose: bool,
+) -> ReportText {
+    let losses = report.losses.iter().map(LossForecast::to_finding);
+    let problems = losses.filter(|finding| finding.severity > FindingSeverity::Fine);
+    let findings = report.findings.iter().cloned().chain(problems);
+    let mut findings: Vec<_> = findings
+        .map(|finding| complete_hints(site, finding))
+        .collect();
+    doctor::sort_findings(&mut findings);
+
+    if shows_all || is_verbose {
+        let table = loss_table::draw_losses(&report.losses, usize::MAX);
+        return draw(&findings, &table, is_verbose);
+    }
+    draw_short(
+        &findings,
+        &loss_table::draw_losses(&report.losses, MAX_TABLE_LINES),
+    )
 }
 
 /// The most that is drawn of one check.
@@ -142,8 +191,8 @@ const SHORTENINGS: [CheckLimits; 6] = [
 
 /// Draws the findings in at most [`MAX_LINES`] lines. Warnings are shortened before the last hints
 /// are dropped, hints before bad findings, and every check before any check is left out.
-fn draw_short(findings: &[DoctorFinding]) -> ReportText {
-    let mut report = draw(findings, false);
+fn draw_short(findings: &[DoctorFinding], table: &ReportText) -> ReportText {
+    let mut report = draw(findings, table, false);
     if report.lines.len() <= MAX_LINES {
         return report;
     }
@@ -153,7 +202,7 @@ fn draw_short(findings: &[DoctorFinding]) -> ReportText {
     head.line(LineTone::Dim, "not everything is shown; to see it: --all");
     head.gap();
 
-    let room = MAX_LINES.saturating_sub(head.lines.len());
+    let room = MAX_LINES.saturating_sub(head.lines.len() + table.lines.len() + 1);
     let problems = findings
         .iter()
         .filter(|finding| finding.severity > FindingSeverity::Fine);
@@ -165,12 +214,18 @@ fn draw_short(findings: &[DoctorFinding]) -> ReportText {
         }
     }
     head.lines.extend(report.lines.into_iter().take(room));
+    if !table.lines.is_empty() {
+        head.gap();
+        head.lines.extend(table.lines.iter().cloned());
+    }
     head
 }
 
-fn draw(findings: &[DoctorFinding], with_passed: bool) -> ReportText {
+fn draw(findings: &[DoctorFinding], table: &ReportText, with_passed: bool) -> ReportText {
     let limits = CheckLimits::new(usize::MAX, usize::MAX, usize::MAX);
     let mut report = draw_checks(findings, with_passed, limits);
+    report.gap();
+    report.lines.extend(table.lines.iter().cloned());
     report.gap();
     report.line(LineTone::Plain, &summarize(findings));
     report
@@ -183,7 +238,7 @@ fn draw_checks(findings: &[DoctorFinding], with_passed: bool, limits: CheckLimit
     for finding in findings {
         if with_passed
             || finding.severity > FindingSeverity::Fine
-            || finding.check == FindingCheck::Layout
+            || matches!(finding.check, FindingCheck::Layout | FindingCheck::Upgrade)
         {
             let key = (
                 finding.check.name(),
@@ -270,7 +325,7 @@ mod tests {
         };
         let clocks = (0..2000).map(|number| finding(number, FindingCheck::Clock));
         let findings: Vec<_> = clocks.chain([finding(7, FindingCheck::Disk)]).collect();
-        let text = draw_short(&findings).paint(AnsiPainter { on: false });
+        let text = draw_short(&findings, &ReportText::default()).paint(AnsiPainter { on: false });
         assert!(text.lines().count() <= MAX_LINES, "{text}");
         assert!(
             text.starts_with("2000 hosts and the cluster: 2001 bad"),
@@ -302,7 +357,7 @@ mod tests {
             findings.extend((0..20).map(|number| finding(number, check, FindingSeverity::Warning)));
         }
 
-        let text = draw_short(&findings).paint(AnsiPainter { on: false });
+        let text = draw_short(&findings, &ReportText::default()).paint(AnsiPainter { on: false });
 
         assert!(text.contains("repair w99"), "{text}");
     }
@@ -349,7 +404,7 @@ mod tests {
                 "",
             ),
         ];
-        insta::assert_snapshot!(draw(&findings, false).paint(AnsiPainter { on: false }), @r"
+        insta::assert_snapshot!(draw(&findings, &ReportText::default(), false).paint(AnsiPainter { on: false }), @r"
         BAD      ssh     node2, node3: the address refused the connection
                  hint    is sshd running?
         warning  backup  none was ever proven

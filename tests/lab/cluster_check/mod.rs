@@ -129,10 +129,12 @@ impl<'a> ClusterCheck<'a> {
             let is_ours =
                 one["about"] == "cluster" || self.nodes.iter().any(|node| one["about"] == **node);
             // Clock and disk are those of the machine that runs the lab; backups, runs left open, nodes that differ and
-            // the number of voters are the scenario's choice.
-            let is_given = ["clock", "disk", "backup", "runs", "drift"]
-                .iter()
-                .any(|what| one["what"] == *what)
+            // the number of voters are the scenario's choice. Losses and upgrades depend on those, and on its versions.
+            let is_given = [
+                "clock", "disk", "backup", "runs", "drift", "loss", "upgrade",
+            ]
+            .iter()
+            .any(|what| one["what"] == *what)
                 || one["message"].to_string().contains(" tolerate");
             is_ours && !is_given && one["state"] != "fine"
         };

@@ -266,6 +266,7 @@ fn describe_container(lab: &TestLab) -> String {
 fn the_only_control_plane_machine_is_lost() {
     let cluster = SmallCluster::start("onlymachine", "10.99.0.11");
     let lab = &cluster.lab;
+    crate::loss_forecast::assert_predicted(lab, "node1", "recover", "all changes since");
     lab.run(&["replace", "node1"]);
     lab.run(&["empty", "node1"]);
 

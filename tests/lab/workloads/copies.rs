@@ -19,7 +19,7 @@ kopsrun_copy_rules:
     copies: {resource: replicas.longhorn.io, node: item.spec.nodeID, healthy_when: item.spec.healthyAt != ''}
 ";
 
-fn define_resources(cluster: &KubeCluster) {
+pub fn define_resources(cluster: &KubeCluster) {
     for kind in ["Volume", "Replica", "Engine"] {
         let plural = format!("{}s", kind.to_lowercase());
         let schema = json!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true });
@@ -40,7 +40,7 @@ fn make_object(kind: &str, name: &str, spec: Value, status: Value) -> Value {
 }
 
 /// Writes a volume with replicas on node4 and node5. That of the node `rebuilt` is `percent` done.
-fn write_volume(cluster: &KubeCluster, rebuilt: Option<&str>, percent: u32) {
+pub fn write_volume(cluster: &KubeCluster, rebuilt: Option<&str>, percent: u32) {
     let robustness = rebuilt.map_or("healthy", |_| "degraded");
     let claim = json!({ "namespace": "shop", "pvcName": "db" });
     let status =

@@ -1,7 +1,7 @@
 //! "Done" means that the applications run: faults that sleep, volumes, wrong inventories, old records, expired certificates.
 //! Needs root and the lab.
 
-mod copies;
+pub mod copies;
 
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::machines::kubernetes::{KubeCluster, NEW, OLD, ONE_PLANE, PLANES};
@@ -75,7 +75,7 @@ spec:
 ";
 
 /// Nothing holds it on the worker that has its data.
-const WANDERER: &str = "
+pub const WANDERER: &str = "
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: wanderer}

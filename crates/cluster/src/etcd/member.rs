@@ -153,6 +153,34 @@ impl ClusterView {
         unhealthy.filter(move |seen| has_quorum || seen.status.is_none())
     }
 
+    /// Returns the view after the members of these hosts have died, and the others have had time
+    /// to elect a leader.
+    #[must_use]
+    pub fn without_hosts(&self, hosts: &[&str]) -> Self {
+        let ids = hosts
+            .iter()
+            .filter_map(|host| self.configured_on.get(*host));
+        let lost: Vec<u64> = ids.copied().collect();
+        let mut view = self.clone();
+        view.configured_on.retain(|_, id| !lost.contains(id));
+        for seen in &mut view.members {
+            if lost.contains(&seen.member.id) {
+                let reason = "assumed to be lost".to_owned();
+                seen.health = MemberHealth::Sick { reason };
+                seen.status = None;
+            }
+        }
+
+        if !view.voters().has_quorum() {
+            view.stale = true;
+            view.leader = None;
+        } else if view.leader.is_some_and(|id| lost.contains(&id)) {
+            let successor = view.members.iter().find(|seen| seen.healthy());
+            view.leader = successor.map(|seen| seen.member.id);
+        }
+        view
+    }
+
     /// Returns the member that a host's own settings describe.
     pub fn member_configured_on(&self, host: &str) -> Option<&ObservedMember> {
         self.by_id(*self.configured_on.get(host)?)

@@ -1,11 +1,13 @@
 //! The copies of the applications' data, and what is left of them without a node. This file only
 //! judges; `rules.yml` says how each system shows its copies.
 
+mod machine_loss;
 mod read;
 mod rules;
 #[cfg(test)]
 mod tests;
 
+pub use machine_loss::{DataLoss, DataPlacement};
 pub use read::CopyReader;
 pub use rules::DEFAULT_TIMEOUT;
 
@@ -111,6 +113,12 @@ impl DataSet {
     fn count_survivors(&self, disks: &NodeDisks) -> usize {
         let others = self.copies.iter().filter(|copy| !copy.is_stored_on(disks));
         others.filter(|copy| copy.is_healthy).count()
+    }
+
+    /// Returns true if data may be lost when copies go and only so many healthy ones stay. Any
+    /// member of a sharded set that is not safe may have the last copy of a shard.
+    fn may_be_lost(&self, survivors: usize) -> bool {
+        survivors == 0 || self.is_sharded && !self.is_safe
     }
 
     fn is_complete(&self) -> bool {
@@ -254,11 +262,9 @@ impl ApplicationData {
     }
 
     /// Returns the names of the sets that have a copy on these disks, and no healthy one elsewhere.
-    /// Any member of a sharded set that is not safe may have the last copy of a shard.
     pub fn list_last_copies(&self, disks: &NodeDisks) -> Vec<&str> {
         let stored = self.sets.values().filter(|set| set.is_stored_on(disks));
-        let last =
-            stored.filter(|set| set.count_survivors(disks) == 0 || set.is_sharded && !set.is_safe);
+        let last = stored.filter(|set| set.may_be_lost(set.count_survivors(disks)));
         last.map(|set| set.name.as_str()).collect()
     }
 

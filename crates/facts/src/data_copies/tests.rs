@@ -3,6 +3,7 @@
 use super::rules::{SystemSets, parse_rules};
 use super::*;
 use crate::test_objects::make_pod;
+use crate::volumes::LocalVolume;
 use serde_json::{Value as Json, json};
 
 /// Judges the objects by the built-in rule of `system`. Only the node `dead` is not Ready.
@@ -216,6 +217,35 @@ fn a_copy_on_a_network_volume_outlives_its_node() {
         ..NodeDisks::default()
     };
     assert!(data.list_last_copies(&no_claims).is_empty());
+}
+
+#[test]
+fn the_loss_of_machines_names_what_is_left_and_what_is_lost() {
+    let data = make_postgres(&["a", "b", "c"], "db-1");
+    let make_volume = |claim: &str| LocalVolume {
+        name: String::new(),
+        description: String::new(),
+        claim: Some(("default".to_owned(), claim.to_owned())),
+        workloads: BTreeSet::new(),
+    };
+    let predict = |local: &[&str], lost: &[&str]| {
+        let mut volumes = BTreeMap::new();
+        for node in local {
+            volumes.insert(node.to_string(), vec![make_volume(node)]);
+        }
+        DataPlacement::new(&data, volumes).predict_loss(&lost.iter().copied().collect())
+    };
+
+    let one = predict(&["a", "b", "c", "logs"], &["a", "logs"]);
+    assert_eq!(one.reduced, ["default/db keeps 2 of 3"]);
+    assert_eq!(one.lost, ["default/logs".to_owned()].into());
+    let all = ["a", "b", "c"];
+    assert_eq!(predict(&all, &all).lost, ["default/db".to_owned()].into());
+    assert_eq!(
+        predict(&[], &all),
+        DataLoss::default(),
+        "network volumes stay"
+    );
 }
 
 #[test]

@@ -74,7 +74,7 @@ impl EtcdStatus {
 }
 
 /// The hosts through which a client reaches etcd, and what their settings say.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct EtcdAccess {
     /// The hosts that have usable settings and certificates.
     pub hosts: Vec<String>,
@@ -83,7 +83,7 @@ pub struct EtcdAccess {
     pub quota: i64,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 struct ClosedEtcdHost {
     host: String,
     /// The reason is not recorded, because it may quote a login or the options of SSH.

@@ -3,6 +3,7 @@
 
 use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorRequirement};
 use kopsrun_cluster::kube::{Node, labels};
+use std::collections::{BTreeMap, BTreeSet};
 
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
 
@@ -26,6 +27,47 @@ pub(crate) fn selects_node(selector: &NodeSelector, node: &Node) -> bool {
             fields.map(|requirement| meets_requirement(requirement, node.metadata.name.as_deref()));
         labels.chain(fields).reduce(|all, is_met| all && is_met) == Some(true)
     })
+}
+
+/// The nodes by their labels, so that thousands of selectors needn't try each node.
+pub(crate) struct NodeIndex<'a> {
+    nodes: &'a [Node],
+    /// The positions in `nodes`, by the key and the value of a label.
+    by_label: BTreeMap<(&'a str, &'a str), Vec<usize>>,
+}
+
+impl<'a> NodeIndex<'a> {
+    pub(crate) fn new(nodes: &'a [Node]) -> Self {
+        let mut by_label = BTreeMap::<_, Vec<usize>>::new();
+        for (position, node) in nodes.iter().enumerate() {
+            for (key, value) in labels(node).use_for_this_node_only() {
+                let label = (key.as_str(), value.as_str());
+                by_label.entry(label).or_default().push(position);
+            }
+        }
+        Self { nodes, by_label }
+    }
+
+    /// Returns the nodes for which [`selects_node`] is true.
+    pub(crate) fn list_selected(&self, selector: &NodeSelector) -> Vec<&'a Node> {
+        let mut positions = BTreeSet::<usize>::new();
+        for term in &selector.node_selector_terms {
+            let mut requirements = term.match_expressions.iter().flatten();
+            let Some(listed) = requirements.find(|one| one.operator == "In") else {
+                positions.extend(0..self.nodes.len());
+                break;
+            };
+            for value in listed.values.iter().flatten() {
+                let found = self.by_label.get(&(listed.key.as_str(), value.as_str()));
+                positions.extend(found.into_iter().flatten());
+            }
+        }
+
+        let candidates = positions.into_iter().map(|position| &self.nodes[position]);
+        candidates
+            .filter(|node| selects_node(selector, node))
+            .collect()
+    }
 }
 
 fn meets_requirement(requirement: &NodeSelectorRequirement, value: Option<&str>) -> bool {

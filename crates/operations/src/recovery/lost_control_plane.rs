@@ -474,7 +474,7 @@ impl DisasterFacts<'_> {
 
 /// Chooses among `sets`, the oldest first: the newest verified one that has a control plane, or else
 /// the newest unverified one. A drill is no way out here, because no host has an etcd for it.
-fn choose_set<'a>(sets: &[&'a ListedSet]) -> Option<&'a ListedSet> {
+pub(super) fn choose_set<'a>(sets: &[&'a ListedSet]) -> Option<&'a ListedSet> {
     // The sets from before etcd became external are of no use.
     let sets = sets.iter().rev().copied();
     sets.take_while(|set| !set.has_external_etcd)

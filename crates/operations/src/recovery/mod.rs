@@ -6,6 +6,7 @@ mod carry_out;
 mod certificates;
 mod emptied_cluster;
 mod fence_hosts;
+mod forecast;
 mod lost_control_plane;
 mod new_writes;
 mod nodes;
@@ -17,6 +18,7 @@ mod tests;
 mod with_quorum;
 mod without_quorum;
 
+pub use forecast::{LostParts, forecast_recovery};
 pub(crate) use lost_control_plane::takes_over;
 
 use crate::rebuild;

@@ -4,12 +4,19 @@
 use super::{DisasterFacts, RecoveryAction, describe_source};
 use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::etcd::quorum::quorum;
+use kopsrun_facts::backup_catalog::ListedSet;
 use kopsrun_facts::etcd::inspect_member_machine::DataDirState;
 use kopsrun_facts::etcd::member_host::RestoreHost;
 use kopsrun_facts::etcd::stored_data::KnownMembers;
 use kopsrun_state::{PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::hint::suggest_command;
+
+/// Returns the set with the highest revision. Among equal ones, a verified set wins.
+pub(super) fn choose_newest_data<'a>(sets: &[&'a ListedSet]) -> Option<&'a ListedSet> {
+    let sets = sets.iter().copied();
+    sets.max_by_key(|set| (set.revision, set.verification.is_some()))
+}
 
 impl DisasterFacts<'_> {
     pub(super) fn without_quorum(
@@ -110,8 +117,7 @@ impl DisasterFacts<'_> {
     ) -> PlanResult<Option<String>> {
         // Only the controller is searched, because `restore etcd` as a child run downloads nothing.
         let sets = self.state.controller_sets()?.list_sets_of(self.known);
-        let sets = sets.into_iter();
-        let best = sets.max_by_key(|set| (set.revision, set.verification.is_some()));
+        let best = choose_newest_data(&sets);
         let Some(set) = best.filter(|set| Some(set.revision) > on_disk) else {
             return Ok(None);
         };

@@ -3,10 +3,13 @@
 //! of `steps::membership`.
 
 mod decide;
+mod forecast;
 mod plan;
 mod wait_for_kubelet;
 #[cfg(test)]
 mod whole_plan_tests;
+
+pub use forecast::{ReplacementForecast, forecast_replacement};
 
 use crate::Operation;
 use jiff::{SignedDuration, Timestamp};

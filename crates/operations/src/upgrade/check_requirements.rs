@@ -9,7 +9,7 @@ use kopsrun_facts::kubelet_setup::KubeletSetup;
 use kopsrun_facts::machine::check_node_layout;
 use kopsrun_state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
-use kopsrun_step_engine::{OperationError, variables};
+use kopsrun_step_engine::{OperationError, groups, variables};
 use kopsrun_steps::machine_rules::{self, KubeletMachine};
 use kopsrun_steps::provisioner::NodeProvisioner;
 use serde_json::json;
@@ -152,6 +152,27 @@ fn list_next_flags(
         flags.remove(POD_INFRA);
     }
     flags
+}
+
+/// Returns a note for each API that clients still use and that the version `to` no longer serves.
+/// Asks all API servers, because each knows only the requests that it has received.
+pub(super) fn describe_removed_apis(
+    site: &ClusterSite,
+    to: ReleaseVersion,
+    state: &ClusterState,
+) -> PlanResult<Vec<String>> {
+    // An API server that doesn't answer is left out, because its upgrade may be its repair.
+    let hosts = groups::control_plane_hosts(site);
+    let answers = hosts
+        .iter()
+        .map(|host| state.host(host).deprecated_apis().attempt());
+    let requested = collect_all(answers)?.into_iter().flatten().flatten();
+
+    let removed = requested.filter(|api| api.is_missing_in(to));
+    let names: BTreeSet<_> = removed.map(|api| &api.name).collect();
+    let describe =
+        |name| format!("a client still uses the API {name}, which v{to} no longer serves");
+    Ok(names.into_iter().map(describe).collect())
 }
 
 pub(super) const CHAIN_NOTE: &str = "pods from before a CA rotation need the API servers' cross-certificate, so kubeadm renews no certificate; \

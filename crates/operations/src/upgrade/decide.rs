@@ -9,16 +9,16 @@ use super::{check_requirements, collect_facts, package_sources, plan, route};
 use crate::upgrade_etcd::{self, EtcdUpgradeFindings};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_facts::concurrent_maintenance;
-use kopsrun_state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, PlanStop, collect_all};
+use kopsrun_state::{ClusterState, PlanChecks, PlanResult, PlanStop, collect_all};
 use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::report::OperationReport;
 use kopsrun_step_engine::wording::count_of;
-use kopsrun_step_engine::{OperationError, PlanPart, RunContext, groups};
+use kopsrun_step_engine::{OperationError, PlanPart, RunContext};
 use kopsrun_steps::provisioner::NodeProvisioner;
 use kopsrun_steps::rolling::{self, RollingContext};
 use kopsrun_steps::trial;
 use kopsrun_tools::backup::trial_start::TrialChange;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Returns everything that the steps of the upgrade need, or the reasons to refuse it.
@@ -245,26 +245,11 @@ impl ClusterUpgrade<'_> {
         Ok(Some(note.to_owned()))
     }
 
-    /// Returns a note for each API that clients still use and that the new version no longer serves.
-    /// Asks all API servers, because each knows only the requests that it has received.
     fn describe_removed_apis(&self) -> PlanResult<Vec<String>> {
         if !self.changes_control_plane() {
             return Ok(Vec::new());
         }
-
-        // An API server that doesn't answer is left out, because its upgrade may be its repair.
-        let hosts = groups::control_plane_hosts(&self.cx.site);
-        let answers = hosts
-            .iter()
-            .map(|host| self.state.host(host).deprecated_apis().attempt());
-        let requested = collect_all(answers)?.into_iter().flatten().flatten();
-
-        let to = self.to;
-        let removed = requested.filter(|api| api.is_missing_in(to));
-        let names: BTreeSet<_> = removed.map(|api| &api.name).collect();
-        let describe =
-            |name| format!("a client still uses the API {name}, which v{to} no longer serves");
-        Ok(names.into_iter().map(describe).collect())
+        check_requirements::describe_removed_apis(&self.cx.site, self.to, self.state)
     }
 
     /// Returns a note on the backup that a change of the control plane needs, or `None` if no backup

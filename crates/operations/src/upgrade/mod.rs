@@ -12,6 +12,7 @@ mod check_requirements;
 mod collect_facts;
 mod decide;
 mod follow_step;
+mod forecast;
 mod hand_edits;
 mod kubernetes_change;
 mod package_sources;
@@ -25,6 +26,7 @@ mod version_skew;
 #[cfg(test)]
 mod whole_plan_tests;
 
+pub use forecast::{UpgradeForecast, forecast_upgrade};
 pub(crate) use hand_edits::EDITS_IN_THE_WAY;
 pub use plan::{ObservedNode, UpgradeFacts, UpgradePlan, VersionPlan, plan};
 pub use version_skew::is_supported_skew;

@@ -25,6 +25,13 @@ impl HostFindings {
     pub(super) fn has_root(&self, host: &str) -> bool {
         self.with_root.contains(host)
     }
+
+    /// Returns the hosts of the inventory on which no task runs as root.
+    pub(super) fn list_unusable(&self, site: &ClusterSite) -> Vec<String> {
+        let hosts = site.inventory.hosts();
+        let unusable = hosts.iter().filter(|host| !self.has_root(host));
+        unusable.map(ToString::to_string).collect()
+    }
 }
 
 /// The result of the checks of one host.

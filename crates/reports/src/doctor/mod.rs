@@ -9,43 +9,114 @@ mod cluster;
 mod components;
 mod etcd;
 mod fence;
+mod forecast;
 mod hosts;
 mod layout;
+mod loss_effects;
 mod machine;
 mod roles;
 mod routes;
 mod workloads;
 
 pub use super::finding::{DoctorFinding, FindingCheck, FindingSeverity, FindingSubject};
+pub use forecast::{LossForecast, LossScope, RecoveryPath};
 
+use super::ReportRun;
 use super::cluster_status::overview::build_overview;
 use super::cluster_status::{ClusterOverview, problems};
+use super::finding::join_lines;
 use hosts::HostFindings;
 use kopsrun_facts::certs::list_certs::CertificateListing;
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, StateReader, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
-use kopsrun_step_engine::groups;
 use kopsrun_step_engine::hint::suggest_command;
+use kopsrun_step_engine::{OperationError, RunContext, groups};
 
-/// Reads the cluster, or the site's recording, and returns the findings, the worst first.
-pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
-    let site = &site.for_report();
-    super::observe_addresses(site).await;
-    read_findings(site, &mut StateReader::without_run(site)).await
+/// Everything that `doctor` shows.
+#[derive(Default)]
+pub struct DoctorReport {
+    /// The findings about the cluster as it is, and about its next upgrade. The worst are first.
+    pub findings: Vec<DoctorFinding>,
+    pub losses: Vec<LossForecast>,
+}
+
+/// Reads the cluster, or the site's recording, and checks it.
+pub async fn run_checks(site: &ClusterSite) -> DoctorReport {
+    match ReportRun::start(site).await {
+        Ok(run) => read_report(&run.cx, &mut StateReader::new(&run.cx)).await,
+        // A full disk on the controller must not hide the other findings.
+        Err(why) => {
+            let site = &site.for_report();
+            super::observe_addresses(site).await;
+            let mut findings = read_findings(site, &mut StateReader::without_run(site)).await;
+            findings.push(describe_missing_forecast(&why));
+            sort_findings(&mut findings);
+            DoctorReport {
+                findings,
+                losses: Vec::new(),
+            }
+        }
+    }
+}
+
+/// Reads only what the loss of each machine and zone would do. The list is empty if Kubernetes or
+/// etcd is down.
+///
+/// # Errors
+/// No temporary directory can be written, or a fact about the whole cluster can't be read.
+pub async fn forecast_losses(site: &ClusterSite) -> Result<Vec<LossForecast>, OperationError> {
+    let run = ReportRun::start(site).await?;
+    let mut reader = StateReader::new(&run.cx);
+    let losses = reader.decide(|state| forecast::predict_losses(&run.cx, state));
+    Ok(losses.await?)
 }
 
 /// Does the work of [`run_checks`] with a `reader` that keeps the facts.
-pub(super) async fn read_findings(
-    site: &ClusterSite,
-    reader: &mut StateReader,
-) -> Vec<DoctorFinding> {
+pub(super) async fn read_report(cx: &RunContext, reader: &mut StateReader) -> DoctorReport {
+    let mut report = DoctorReport {
+        findings: read_findings(&cx.site, reader).await,
+        losses: Vec::new(),
+    };
+
+    match reader
+        .decide(|state| forecast::predict_all(cx, state))
+        .await
+    {
+        Ok(forecast) => {
+            report.losses = forecast.losses;
+            report.findings.extend(forecast.upgrade);
+        }
+        Err(stop) => report
+            .findings
+            .push(describe_missing_forecast(&stop.into())),
+    }
+    sort_findings(&mut report.findings);
+    report
+}
+
+fn describe_missing_forecast(why: &OperationError) -> DoctorFinding {
+    let message = format!("not checked: {}", join_lines(&why.message));
+    FindingCheck::Loss.on_cluster(FindingSeverity::Warning, message)
+}
+
+async fn read_findings(site: &ClusterSite, reader: &mut StateReader) -> Vec<DoctorFinding> {
     let findings = reader.decide(|state| list_findings(site, state)).await;
     // Only a recording that lacks a fact stops the checks.
     findings.unwrap_or_else(|stop| vec![FindingCheck::Report.fail_cluster(stop.into())])
 }
 
-/// Checks all hosts and the cluster. Returns the findings, the worst first. `site` should come from
-/// [`ClusterSite::for_report`], so that a dead host is waited for only once.
+/// Puts the worst findings first.
+pub fn sort_findings(findings: &mut [DoctorFinding]) {
+    findings.sort_by(|a, b| {
+        let worst_first = b.severity.cmp(&a.severity);
+        worst_first
+            .then_with(|| a.subject.name().cmp(b.subject.name()))
+            .then_with(|| a.check.name().cmp(b.check.name()))
+    });
+}
+
+/// Checks all hosts and the cluster. `site` should come from [`ClusterSite::for_report`],
+/// so that a dead host is waited for only once.
 fn list_findings(site: &ClusterSite, state: &ClusterState) -> PlanResult<Vec<DoctorFinding>> {
     let hosts = hosts::check_hosts(site, state);
     let routes = routes::RouteSurvey::from_state(site, state);
@@ -86,12 +157,6 @@ fn list_findings(site: &ClusterSite, state: &ClusterState) -> PlanResult<Vec<Doc
     let of_cluster = collect_all(checks)?.concat();
     let mut findings = checkup.hosts.findings;
     findings.extend(of_cluster);
-    findings.sort_by(|a, b| {
-        let worst_first = b.severity.cmp(&a.severity);
-        worst_first
-            .then_with(|| a.subject.name().cmp(b.subject.name()))
-            .then_with(|| a.check.name().cmp(b.check.name()))
-    });
     Ok(findings)
 }
 
@@ -122,10 +187,7 @@ impl ClusterCheckup<'_> {
 
     /// Returns a finding for each node that differs from all other nodes of its role.
     fn check_likeness(&self) -> PlanResult<Vec<DoctorFinding>> {
-        let inventory = self.site.inventory.hosts();
-        let mut skipped: Vec<&str> = inventory.iter().map(|host| &**host).collect();
-        skipped.retain(|host| !self.hosts.has_root(host));
-
+        let skipped = self.hosts.list_unusable(self.site);
         let odd_nodes = match self.state.odd_nodes(&skipped).attempt()? {
             Ok(odd_nodes) => odd_nodes,
             Err(why) => return Ok(vec![FindingCheck::Drift.fail_cluster(why)]),

@@ -22,6 +22,7 @@ impl ClusterCheckup<'_> {
             check_webhooks(state),
             check_api_services(state),
             check_volumes(nodes, state),
+            check_copy_settings(state),
         ]);
 
         let mut findings = of_hosts?;
@@ -43,7 +44,7 @@ fn check_pods(state: &ClusterState) -> PlanResult<Vec<DoctorFinding>> {
         let failure = controllers::describe_stalled(program);
         findings.push(FindingCheck::Controller.fail_cluster(failure));
     }
-    for line in shorten_list(state.short_workloads()?.to_vec()) {
+    for line in shorten_list(state.workload_survey()?.short.clone()) {
         let finding = FindingCheck::Workloads.on_cluster(Warning, line);
         findings
             .push(finding.advise("see why: kubectl get events -A --field-selector type=Warning"));
@@ -130,6 +131,19 @@ fn check_volumes(nodes: &[Node], state: &ClusterState) -> PlanResult<Vec<DoctorF
         );
     }
     Ok(findings)
+}
+
+/// Finds rules for the copies of data that are wrong, or that have no effect.
+fn check_copy_settings(state: &ClusterState) -> PlanResult<Vec<DoctorFinding>> {
+    let data = match state.data_copies().attempt()? {
+        Ok(data) => data,
+        Err(why) => return Ok(vec![FindingCheck::Copies.fail_cluster(why)]),
+    };
+    let findings = data.unused_settings.iter().map(|message| {
+        let finding = FindingCheck::Copies.on_cluster(Warning, message);
+        finding.advise("correct the name in the inventory, or remove it")
+    });
+    Ok(findings.collect())
 }
 
 /// Returns the nodes that belong to no host of the inventory.

@@ -1,7 +1,7 @@
 //! Restores from a backup set the settings in which a replaced node differed from the others, so
 //! that a GPU node stays a GPU node.
 
-use super::ReplacedNode;
+use super::{JoinFindings, ReplacedNode};
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::machine::layout::{MACHINE_SETTINGS, MANIFESTS};
 use kopsrun_facts::node::rewrite_settings::{HostSubstitution, NodeNames};
@@ -11,6 +11,7 @@ use kopsrun_facts::template::saved_files::WantedArchive;
 use kopsrun_facts::template::template_node::{TemplateNode, belongs_to_control_plane};
 use kopsrun_safe_types::secret::Secret;
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult};
+use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::variables::{KOPSRUN_KEEP_NODE_SETTINGS, KUBELET_CONFIGURATION};
 use serde_json::Value as Json;
@@ -27,6 +28,45 @@ pub(super) struct SavedSettings {
     pub(super) notes: Vec<String>,
 }
 
+/// Returns false if the operator gives the settings up, as for a machine that was compromised.
+fn are_wanted(site: &ClusterSite, old: &ReplacedNode) -> Result<bool, OperationError> {
+    Ok(site.variable(&old.node, KOPSRUN_KEEP_NODE_SETTINGS)? != Some(false))
+}
+
+impl JoinFindings {
+    /// Returns the paths of the settings that the living node `old` has now, and that its successor
+    /// would get only from a newer backup set.
+    pub fn list_unsaved_settings(
+        &self,
+        old: &ReplacedNode,
+        state: &ClusterState,
+    ) -> PlanResult<Vec<String>> {
+        let site = &self.context.cx.site;
+        let template = &self.context.peer;
+        if self.context.is_kubesprays() || !are_wanted(site, old)? {
+            return Ok(Vec::new());
+        }
+
+        let live = state.template_of(&old.node, template.is_control_plane)?;
+        if live.files.is_empty() {
+            return Err(OperationError::new("a report lacks them").into());
+        }
+
+        let own = live.files.clone();
+        let mut needed =
+            SavedSettings::from_files(site, old, template, own, &template.files)?.files;
+        if !needed.is_empty() {
+            let saved = SavedSettings::from_newest_set(site, old, template, state)?.files;
+            needed.retain(|path, file| {
+                saved
+                    .get(path)
+                    .is_none_or(|other| other.bytes.expose() != file.bytes.expose())
+            });
+        }
+        Ok(needed.into_keys().collect())
+    }
+}
+
 impl SavedSettings {
     /// Takes the settings from the newest backup set that has the old node and the template. An
     /// unreadable set gives only a note, because the replacement may be urgent.
@@ -36,8 +76,8 @@ impl SavedSettings {
         template: &TemplateNode,
         state: &ClusterState,
     ) -> PlanResult<Self> {
-        // The operator turns this off for a machine that was broken or compromised.
-        if site.variable(&old.node, KOPSRUN_KEEP_NODE_SETTINGS)? == Some(false) {
+        // A forecast opens a set only if the living node has settings of its own.
+        if !are_wanted(site, old)? || state.is_lost_host(&old.node) {
             return Ok(Self::default());
         }
 
@@ -73,12 +113,33 @@ impl SavedSettings {
             return Ok(Self::default());
         };
 
+        let own = saved.of_old_node.clone();
+        let mut settings = Self::from_files(site, old, template, own, &saved.of_template)?;
+        if !settings.files.is_empty() {
+            let paths: Vec<_> = settings.files.keys().map(String::as_str).collect();
+            let note = format!(
+                "{} had settings of its own, which come from {}: {} (to leave them out, set `{KOPSRUN_KEEP_NODE_SETTINGS}: false` in the inventory)",
+                old.node,
+                saved.set,
+                paths.join(", ")
+            );
+            settings.notes.push(note);
+        }
+        Ok(settings)
+    }
+
+    /// Selects from the old node's `own` files. `usual` are the template's files of the same time.
+    fn from_files(
+        site: &ClusterSite,
+        old: &ReplacedNode,
+        template: &TemplateNode,
+        own: FilesByPath,
+        usual: &FilesByPath,
+    ) -> Result<Self, OperationError> {
         let names = HostSubstitution {
             from: old.names(site),
             to: template.identity.clone(),
         };
-        let usual = &saved.of_template;
-        let own = saved.of_old_node.clone();
         let mut files = select_own_files(own, [usual, &template.files], &names);
 
         let mut notes = Vec::new();
@@ -111,18 +172,6 @@ impl SavedSettings {
             true
         });
 
-        let paths = files
-            .keys()
-            .map(String::as_str)
-            .collect::<Vec<_>>()
-            .join(", ");
-        let note = format!(
-            "{} had settings of its own, which come from {}: {paths} (to leave them out, set `{KOPSRUN_KEEP_NODE_SETTINGS}: false` in the inventory)",
-            old.node, saved.set
-        );
-        if !files.is_empty() {
-            notes.push(note);
-        }
         Ok(Self {
             names: names.from,
             notes,

@@ -128,6 +128,11 @@ pub struct MemberFindings {
 }
 
 impl MemberFindings {
+    /// Refuses if an empty machine would get no certificates for its member.
+    pub fn require_certificates(&self) -> Result<(), OperationError> {
+        self.main.missing_certificates.clone().map_or(Ok(()), Err)
+    }
+
     pub fn plan_parts(&self) -> MemberParts {
         let plan = &self.main.plan;
         let key = self.new_key.as_ref().map(UnconfirmedKey::plan_part);

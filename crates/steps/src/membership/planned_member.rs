@@ -8,7 +8,7 @@ use super::{MembershipRequest, intent_file, steps};
 use kopsrun_journal::PlannedStep;
 use kopsrun_state::{ClusterState, PlanResult};
 use kopsrun_step_engine::cluster_site::ClusterSite;
-use kopsrun_step_engine::{PlanPart, RunContext};
+use kopsrun_step_engine::{OperationError, PlanPart, RunContext};
 use std::sync::Arc;
 
 pub(super) struct PlannedMember {
@@ -73,6 +73,9 @@ pub(super) struct CheckedMemberChange {
     pub(super) plan: MembershipPlan,
     /// The name of the intent file, and the intent to store in it.
     intent: (&'static str, MembershipIntent),
+    /// Why the member gets no certificates. The plan allows that only for a machine that can't be
+    /// read yet, because that may have them.
+    pub(super) missing_certificates: Option<OperationError>,
     /// The steps' context, or `None` if the new machine isn't connected and only a plan is shown.
     pub(super) context: Option<Arc<MembershipContext>>,
 }
@@ -87,6 +90,10 @@ impl CheckedMemberChange {
             },
             intent: (intent_file(site), plan.intent(facts)),
             plan,
+            missing_certificates: match &facts.certificates {
+                CertificateSource::Missing(why) => Some(why.clone()),
+                _ => None,
+            },
             context: None,
         }
     }

@@ -1,0 +1,140 @@
+//! Says from which backup set `recover` would bring back what a disaster has taken. No I/O.
+
+use super::lost_control_plane::choose_set;
+use super::without_quorum::choose_newest_data;
+use kopsrun_cluster::ReleaseVersion;
+use kopsrun_facts::backup_catalog::ListedSet;
+use kopsrun_state::{ClusterState, PlanOutcome, PlanResult};
+use kopsrun_step_engine::OperationError;
+use kopsrun_step_engine::hint::suggest_command;
+
+/// A rebuild needs kubeadm's configuration v1beta4, which came with this minor version.
+const FIRST_REBUILT_MINOR: u32 = 31;
+
+/// The parts of a cluster of which no machine is left.
+#[derive(Debug, Clone, Copy)]
+pub struct LostParts {
+    pub etcd_data: bool,
+    pub control_plane: bool,
+}
+
+/// Returns the set that `recover` would need, or `None` if the other machines have all that it
+/// needs. Refuses if there is no such set. The content of the set is not checked.
+pub fn forecast_recovery(lost: LostParts, state: &ClusterState) -> PlanResult<Option<&ListedSet>> {
+    if !lost.etcd_data && !lost.control_plane {
+        return Ok(None);
+    }
+    let on_controller = state.controller_sets();
+    let cluster = state.expected_cluster()?;
+    let on_controller = on_controller?.list_sets_of(cluster);
+
+    // A store that is slow or down must not delay a report that doesn't need it.
+    if let Ok(set) = choose_source(lost, &on_controller, &on_controller) {
+        return Ok(Some(set));
+    }
+    let all = match state.all_sets().attempt()? {
+        Ok(catalog) => catalog.list_sets_of(cluster),
+        Err(_) => on_controller.clone(),
+    };
+    Ok(Some(choose_source(lost, &on_controller, &all)?))
+}
+
+/// `all` has the sets of the controller and of the stores, the oldest first.
+fn choose_source<'a>(
+    lost: LostParts,
+    on_controller: &[&'a ListedSet],
+    all: &[&'a ListedSet],
+) -> Result<&'a ListedSet, OperationError> {
+    let create = || suggest_command("", "kopsrun backup create");
+    if lost.control_plane {
+        if all.iter().all(|set| set.lacks_control_plane) {
+            let why = OperationError::new("no backup set has the control plane");
+            return Err(why.hint(create()));
+        }
+        let newest = find_control_plane(all)?;
+        if !lost.etcd_data {
+            return Ok(newest);
+        }
+        // A rebuild takes an unverified set too. kubespray's nodes come back with a restore of etcd.
+        if !newest.is_of_kubespray
+            && let Some(set) = choose_set(all)
+        {
+            return Ok(set);
+        }
+    }
+
+    match choose_newest_data(on_controller) {
+        Some(set) if set.verification.is_some() => Ok(set),
+        Some(_) => Err(OperationError::new("the newest backup set is not verified")
+            .hint(suggest_command("", "kopsrun backup drill"))),
+        None => Err(
+            OperationError::new("no backup set on this controller has etcd's data").hint(create()),
+        ),
+    }
+}
+
+/// Returns the newest set from which a control plane can be installed.
+fn find_control_plane<'a>(sets: &[&'a ListedSet]) -> Result<&'a ListedSet, OperationError> {
+    let refuse = |why: String| {
+        let add = suggest_command("add control-plane nodes", "kopsrun add-node NODE");
+        OperationError::new(why).hint(add)
+    };
+    let newest = sets
+        .iter()
+        .rfind(|set| set.has_stacked_control_plane || set.has_external_etcd);
+    let Some(newest) = newest else {
+        return Err(refuse(
+            "kopsrun can't install this control plane from a backup set".to_owned(),
+        ));
+    };
+
+    let version = newest
+        .kubernetes_version
+        .as_deref()
+        .and_then(ReleaseVersion::parse);
+    match version {
+        Some(version) if version.minor < FIRST_REBUILT_MINOR && !newest.is_of_kubespray => {
+            Err(refuse(format!(
+                "a control plane of kubeadm is rebuilt only from v1.{FIRST_REBUILT_MINOR}, and the newest backup set has v{version}"
+            )))
+        }
+        _ => Ok(newest),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_loss_needs_a_set_that_has_the_lost_part() {
+        let advise = |etcd_data, control_plane, sets: &[&ListedSet]| {
+            let lost = LostParts {
+                etcd_data,
+                control_plane,
+            };
+            let chosen = choose_source(lost, sets, sets);
+            chosen.map_or_else(|why| why.hints[0].to_string(), |_| "recover".to_owned())
+        };
+        let stacked = ListedSet {
+            has_stacked_control_plane: true,
+            ..ListedSet::default()
+        };
+        let external = ListedSet {
+            has_external_etcd: true,
+            ..ListedSet::default()
+        };
+
+        assert_eq!(advise(true, true, &[]), "kopsrun backup create");
+        assert_eq!(advise(true, true, &[&stacked]), "recover");
+        assert_eq!(advise(false, true, &[&external]), "recover");
+        assert_eq!(advise(true, true, &[&external]), "kopsrun backup drill");
+        assert!(advise(true, true, &[&ListedSet::default()]).contains("add-node"));
+
+        let mut old = stacked.clone();
+        old.kubernetes_version = Some("v1.30.4".to_owned());
+        assert!(advise(true, true, &[&old]).contains("add-node"));
+        old.is_of_kubespray = true;
+        assert_eq!(advise(true, true, &[&old]), "kopsrun backup drill");
+    }
+}
