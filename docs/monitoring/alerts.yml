@@ -33,6 +33,12 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: '{{ $labels.node }} is not Ready'
+  - alert: LossHasNoRecoveryPath
+    expr: kopsrun_loss_has_recovery_path == 0
+    for: 1h
+    labels: {severity: warning}
+    annotations:
+      summary: 'the {{ $labels.scope }} {{ $labels.name }} could not be replaced after a loss: kopsrun doctor'
   - alert: CertificateEndsSoon
     expr: kopsrun_certificate_expiry_timestamp_seconds - time() < 14 * 86400
     labels: {severity: warning}

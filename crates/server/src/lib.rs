@@ -18,6 +18,7 @@ mod drift_cache;
 mod event_stream;
 pub mod http;
 mod inventory_checkout;
+mod loss_cache;
 mod metrics;
 pub mod operation_catalog;
 mod pages;

@@ -3,6 +3,7 @@
 use super::cluster_cache::ClusterSnapshot;
 use super::scheduler::{JobResult, job_duration};
 use super::service::ScheduleStatus;
+use kopsrun_reports::doctor::{LossForecast, LossScope, RecoveryPath};
 use prometheus_client::encoding::{EncodeLabelSet, text::encode};
 use prometheus_client::metrics::{family::Family, gauge::Gauge};
 use prometheus_client::registry::Registry;
@@ -16,6 +17,13 @@ struct NodeGaugeLabels {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ScheduleLabels {
     schedule: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct LossLabels {
+    /// `host` or `zone`.
+    scope: String,
+    name: String,
 }
 
 type GaugeValue = Gauge<f64, AtomicU64>;
@@ -34,6 +42,31 @@ impl MetricsPage {
         for (node, value) in all {
             let node = node.to_owned();
             family.get_or_create(&NodeGaugeLabels { node }).set(value);
+        }
+        self.0.register(name, help, family);
+    }
+
+    /// Leaves out the losses for which `value` is unknown.
+    fn by_loss(
+        &mut self,
+        name: &str,
+        help: &str,
+        all: &[LossForecast],
+        value: impl Fn(&LossForecast) -> Option<f64>,
+    ) {
+        let family = Family::<LossLabels, GaugeValue>::default();
+        for loss in all {
+            let (scope, name) = match &loss.scope {
+                LossScope::Host(host) => ("host", host),
+                LossScope::Zone(zone) => ("zone", zone),
+            };
+            let labels = LossLabels {
+                scope: scope.to_owned(),
+                name: name.clone(),
+            };
+            if let Some(value) = value(loss) {
+                family.get_or_create(&labels).set(value);
+            }
         }
         self.0.register(name, help, family);
     }
@@ -65,7 +98,12 @@ fn seconds(time: jiff::Timestamp) -> f64 {
 }
 
 /// In the format OpenMetrics.
-pub fn text(seen: Option<&ClusterSnapshot>, schedules: &[ScheduleStatus], leads: bool) -> String {
+pub fn text(
+    seen: Option<&ClusterSnapshot>,
+    losses: &[LossForecast],
+    schedules: &[ScheduleStatus],
+    leads: bool,
+) -> String {
     let mut page = MetricsPage(Registry::with_prefix("kopsrun"));
     page.add_gauge(
         "leader",
@@ -75,6 +113,7 @@ pub fn text(seen: Option<&ClusterSnapshot>, schedules: &[ScheduleStatus], leads:
     if let Some(seen) = seen {
         cluster(&mut page, seen);
     }
+    add_losses(&mut page, losses);
     page.by_schedule(
         "schedule_last_success_timestamp_seconds",
         "When the last successful run of the schedule ended",
@@ -116,6 +155,25 @@ pub fn text(seen: Option<&ClusterSnapshot>, schedules: &[ScheduleStatus], leads:
     // Only a writer can fail, and a string doesn't.
     encode(&mut text, &page.0).unwrap_or_default();
     text
+}
+
+fn add_losses(page: &mut MetricsPage, losses: &[LossForecast]) {
+    page.by_loss(
+        "loss_has_recovery_path",
+        "1 if kopsrun could replace the host or zone after its loss",
+        losses,
+        |loss| match loss.recovery_path {
+            RecoveryPath::ReplaceNode | RecoveryPath::Recover => Some(1.0),
+            RecoveryPath::Missing(_) => Some(0.0),
+            RecoveryPath::Unknown => None,
+        },
+    );
+    page.by_loss(
+        "loss_volumes",
+        "Volumes and data sets that would be lost with the host or zone",
+        losses,
+        |loss| loss.lost_data.as_ref().map(|names| names.len() as f64),
+    );
 }
 
 fn cluster(page: &mut MetricsPage, seen: &ClusterSnapshot) {
@@ -224,8 +282,24 @@ mod tests {
     }
 
     #[test]
+    fn an_unknown_part_of_a_forecast_has_no_value() {
+        let loss = LossForecast {
+            scope: LossScope::Host("node4".to_owned()),
+            effects: Vec::new(),
+            lost_data: None,
+            recovery_path: RecoveryPath::ReplaceNode,
+        };
+        let text = text(None, &[loss], &[], true);
+        assert!(
+            text.contains(r#"kopsrun_loss_has_recovery_path{scope="host",name="node4"} 1"#),
+            "{text}"
+        );
+        assert!(!text.contains("kopsrun_loss_volumes{"), "{text}");
+    }
+
+    #[test]
     fn a_daemon_that_has_seen_nothing_yet_says_so_little() {
-        let text = text(None, &[], true);
+        let text = text(None, &[], &[], true);
         assert!(text.contains("kopsrun_leader 1"), "{text}");
         assert!(text.ends_with("# EOF\n"));
     }

@@ -4,6 +4,7 @@ use super::backup_cache::{BackupCache, BackupSummary};
 use super::cluster_cache::ClusterCache;
 use super::drift_cache::DriftCache;
 use super::http::users::{AuthenticatedUser, UserRole};
+use super::loss_cache::LossCache;
 use super::operation_catalog::OperationForm;
 use super::run_details::{self, RunDetails, RunRow};
 use super::run_processes::{ChildExit, RunProcess, RunProcesses};
@@ -47,6 +48,7 @@ pub struct ClusterService {
     pub cluster_name: String,
     pub local_healing: Option<LocalHealing>,
     pub cluster_cache: Arc<ClusterCache>,
+    pub loss_cache: Arc<LossCache>,
     pub drift_cache: Arc<DriftCache>,
     pub site: ClusterSite,
     pub store: Arc<dyn ScheduleStore>,

@@ -110,6 +110,7 @@ pub async fn start(
     let cluster_name = settings.name.unwrap_or_else(|| guess_name(&site));
     let cluster_service = Arc::new(ClusterService {
         cluster_cache: Arc::new(ClusterCache::new(site.clone(), namespace.clone(), every)),
+        loss_cache: Arc::default(),
         drift_cache: Arc::clone(&drift_cache),
         site: site.clone(),
         store: Arc::clone(&store),
@@ -141,6 +142,7 @@ pub async fn start(
         cancel.clone(),
     ));
     beside.spawn(Arc::clone(&cluster_service.cluster_cache).run(cancel.clone()));
+    beside.spawn(Arc::clone(&cluster_service.loss_cache).run(site.clone(), cancel.clone()));
     beside.spawn(Arc::clone(&drift_cache).run(cancel.clone()));
     beside.spawn(record_cleanup::prune_records(
         site.runs.clone(),
@@ -274,6 +276,7 @@ async fn numbers(Given(cluster_service): Given<Arc<ClusterService>>) -> Response
         .is_some();
     let text = metrics::text(
         cluster_service.cluster_cache.latest().as_deref(),
+        &cluster_service.loss_cache.latest(),
         &schedules,
         leads,
     );
