@@ -48,6 +48,7 @@ Rook:
 
 CloudNativePG:
   resource: clusters.postgresql.cnpg.io
+  note: Kubernetes doesn't show whether PostgreSQL's replicas are up to date, so only Ready pods are counted
   wanted: item.spec.instances
   safe_when:
     - item.status.readyInstances | default(0) >= item.spec.instances
