@@ -220,12 +220,12 @@ fn describe_claimed(volume: &PersistentVolume, claim: &str, users: &[&Pod]) -> L
     let path = local_path(volume)
         .map(|path| format!(" at {path}"))
         .unwrap_or_default();
-    let claim = if is_released(volume) {
-        None
-    } else {
-        Some(claim)
-    };
-    describe_volume(&format!("PersistentVolume {name}{path}"), claim, users)
+    let name = format!("PersistentVolume {name}{path}");
+    // A claim of the same name may have another volume by now.
+    if is_released(volume) {
+        return describe_volume(&name, None, &[]);
+    }
+    describe_volume(&name, Some(claim), users)
 }
 
 fn describe_volume(volume: &str, claim: Option<&str>, users: &[&Pod]) -> LocalVolume {
@@ -367,6 +367,17 @@ mod tests {
                 &pods
             )
             .is_empty()
+        );
+    }
+
+    #[test]
+    fn a_released_volume_is_not_used_by_the_pod_of_its_former_claim() {
+        let mut volume = make_volume(json!({ "local": { "path": "/data" } }), HOSTNAME, "a");
+        volume.status.get_or_insert_default().phase = Some("Released".to_owned());
+
+        assert_eq!(
+            describe(vec![volume], &[make_pod("db", "a", use_claim())]),
+            ["PersistentVolume pv at /data (released)"]
         );
     }
 

@@ -327,6 +327,16 @@ impl RemoveFacts {
                     "LOST: the data of these volumes, which are on the old machine of {node}: {lost}"
                 ));
             }
+            let spare = at_stake
+                .volumes
+                .iter()
+                .filter(|one| self.find_spare_copy(one).is_some());
+            let spare = list_volumes(spare);
+            if !spare.is_empty() {
+                notes.push(format!(
+                    "these copies go with the machine, and their pods need new volumes afterwards: {spare}"
+                ));
+            }
         } else {
             notes.extend(self.data.describe_outages(&[node.as_str()]));
             let kept = list_volumes(&at_stake.volumes);
@@ -385,7 +395,7 @@ impl RemoveFacts {
         };
 
         let how = format!(
-            "kubectl delete pvc -n {} {} --wait=false, then delete its pods; without a provisioner, also create a new PersistentVolume",
+            "kubectl delete pvc -n {} {} --wait=false, then delete its pods; without a provisioner, also create a new PersistentVolume, and delete the old one",
             quote_value(namespace),
             quote_value(name)
         );
@@ -410,10 +420,8 @@ impl RemoveFacts {
                 .map(|pod| pod.workload.clone())
                 .collect();
         }
-        if options.goal == RemoveGoal::Drain || self.loses_disks(options) {
-            self.add_reduced_data(options, &mut effects);
-        }
         if options.goal == RemoveGoal::Drain {
+            self.add_reduced_data(options, &mut effects);
             return effects;
         }
 
@@ -429,6 +437,8 @@ impl RemoveFacts {
                     .extend(volume.workloads.iter().cloned());
                 effects.left_to_do.push(self.advise_on_lost_volume(volume));
             }
+            // The copies come back only after the operator has followed that advice.
+            self.add_reduced_data(options, &mut effects);
         }
 
         if self.machine_is_gone() && !at_stake.attachments.is_empty() {
