@@ -267,6 +267,11 @@ fn the_only_control_plane_machine_is_lost() {
     let cluster = SmallCluster::start("onlymachine", "10.99.0.11");
     let lab = &cluster.lab;
     crate::loss_forecast::assert_predicted(lab, "node1", "recover", "all changes since");
+    let key = lab.state().join("backup-key");
+    std::fs::rename(&key, lab.home().join("key")).expect("a key");
+    crate::loss_forecast::assert_predicted(lab, "node1", "none", "no etcd member is left");
+    std::fs::rename(lab.home().join("key"), &key).expect("the key is back");
+
     lab.run(&["replace", "node1"]);
     lab.run(&["empty", "node1"]);
 

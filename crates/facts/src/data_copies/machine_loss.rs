@@ -44,7 +44,9 @@ impl<'a> DataPlacement<'a> {
                 placement.claim_nodes.extend(claimed);
                 if !claim.as_ref().is_some_and(|claim| copied.contains(claim)) {
                     let single = placement.single_volumes.entry(node.clone()).or_default();
-                    single.push(claim.unwrap_or(volume.name));
+                    // A tenant chooses a hostPath, which may be very long or have line breaks.
+                    let name = claim.unwrap_or(volume.name);
+                    single.push(format!("{:.100}", name.escape_debug().to_string()));
                 }
             }
         }

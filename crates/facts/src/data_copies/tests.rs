@@ -249,6 +249,23 @@ fn the_loss_of_machines_names_what_is_left_and_what_is_lost() {
 }
 
 #[test]
+fn a_tenants_path_stays_one_short_line() {
+    let volume = LocalVolume {
+        name: format!("hostPath /x\nnode9{}", "A".repeat(100_000)),
+        description: String::new(),
+        claim: None,
+        workloads: BTreeSet::new(),
+    };
+    let data = ApplicationData::default();
+    let placement = DataPlacement::new(&data, [("a".to_owned(), vec![volume])].into());
+
+    let lost = placement.predict_loss(&["a"].into()).lost;
+
+    let name = lost.first().expect("a name");
+    assert!(name.len() == 100 && !name.contains('\n'), "{name}");
+}
+
+#[test]
 fn nodes_that_share_a_set_never_go_at_once() {
     let mut data = make_postgres(&["a", "b", "c"], "db-1");
     assert_eq!(data.keep_apart(&["a", "b", "x"], &[]), ["a", "x"]);

@@ -3,9 +3,11 @@
 use super::lost_control_plane::choose_set;
 use super::without_quorum::choose_newest_data;
 use kopsrun_cluster::ReleaseVersion;
+use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
 use kopsrun_facts::backup_catalog::ListedSet;
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult};
 use kopsrun_step_engine::OperationError;
+use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::suggest_command;
 
 /// A rebuild needs kubeadm's configuration v1beta4, which came with this minor version.
@@ -19,8 +21,12 @@ pub struct LostParts {
 }
 
 /// Returns the set that `recover` would need, or `None` if the other machines have all that it
-/// needs. Refuses if there is no such set. The content of the set is not checked.
-pub fn forecast_recovery(lost: LostParts, state: &ClusterState) -> PlanResult<Option<&ListedSet>> {
+/// needs. Refuses if there is no such set, or if it can't be decrypted.
+pub fn forecast_recovery<'a>(
+    site: &ClusterSite,
+    lost: LostParts,
+    state: &'a ClusterState,
+) -> PlanResult<Option<&'a ListedSet>> {
     if !lost.etcd_data && !lost.control_plane {
         return Ok(None);
     }
@@ -30,6 +36,7 @@ pub fn forecast_recovery(lost: LostParts, state: &ClusterState) -> PlanResult<Op
 
     // A store that is slow or down must not delay a report that doesn't need it.
     if let Ok(set) = choose_source(lost, &on_controller, &on_controller) {
+        check_key(site, set, state)?;
         return Ok(Some(set));
     }
     let all = match state.all_sets().attempt()? {
@@ -39,13 +46,24 @@ pub fn forecast_recovery(lost: LostParts, state: &ClusterState) -> PlanResult<Op
     Ok(Some(choose_source(lost, &on_controller, &all)?))
 }
 
+/// Opens one archive of the set, to see whether the controller has its key. A report has no set.
+fn check_key(site: &ClusterSite, listed: &ListedSet, state: &ClusterState) -> PlanResult<()> {
+    if site.recording.is_none()
+        && let Some(set) = state.controller_set(&listed.name)?
+        && let Some(archive) = set.manifest.control_planes(&[]).first()
+    {
+        state.archived_text(set, &archive.node, KUBELET_KUBECONFIG)?;
+    }
+    Ok(())
+}
+
 /// `all` has the sets of the controller and of the stores, the oldest first.
 fn choose_source<'a>(
     lost: LostParts,
     on_controller: &[&'a ListedSet],
     all: &[&'a ListedSet],
 ) -> Result<&'a ListedSet, OperationError> {
-    let create = || suggest_command("", "kopsrun backup create");
+    let create = || suggest_command("take one", "kopsrun backup create");
     if lost.control_plane {
         if all.iter().all(|set| set.lacks_control_plane) {
             let why = OperationError::new("no backup set has the control plane");
@@ -66,7 +84,7 @@ fn choose_source<'a>(
     match choose_newest_data(on_controller) {
         Some(set) if set.verification.is_some() => Ok(set),
         Some(_) => Err(OperationError::new("the newest backup set is not verified")
-            .hint(suggest_command("", "kopsrun backup drill"))),
+            .hint(suggest_command("verify it", "kopsrun backup drill"))),
         None => Err(
             OperationError::new("no backup set on this controller has etcd's data").hint(create()),
         ),
@@ -125,16 +143,22 @@ mod tests {
             ..ListedSet::default()
         };
 
-        assert_eq!(advise(true, true, &[]), "kopsrun backup create");
+        assert_eq!(advise(true, true, &[]), "take one: kopsrun backup create");
         assert_eq!(advise(true, true, &[&stacked]), "recover");
         assert_eq!(advise(false, true, &[&external]), "recover");
-        assert_eq!(advise(true, true, &[&external]), "kopsrun backup drill");
+        assert_eq!(
+            advise(true, true, &[&external]),
+            "verify it: kopsrun backup drill"
+        );
         assert!(advise(true, true, &[&ListedSet::default()]).contains("add-node"));
 
         let mut old = stacked.clone();
         old.kubernetes_version = Some("v1.30.4".to_owned());
         assert!(advise(true, true, &[&old]).contains("add-node"));
         old.is_of_kubespray = true;
-        assert_eq!(advise(true, true, &[&old]), "kopsrun backup drill");
+        assert_eq!(
+            advise(true, true, &[&old]),
+            "verify it: kopsrun backup drill"
+        );
     }
 }

@@ -7,8 +7,10 @@ use kopsrun_step_engine::{OperationError, RunContext};
 /// A replacement that the plan allows.
 #[derive(Clone)]
 pub struct ReplacementForecast {
-    /// The paths of the node's own settings that its successor would lack, or why they are unknown.
-    pub unsaved_settings: Result<Vec<String>, OperationError>,
+    /// Why the successor would lack some of the node's own settings, if it would.
+    pub unsaved_settings: Option<OperationError>,
+    /// True if the node's own settings can't be read.
+    pub are_settings_unknown: bool,
 }
 
 /// Makes the plan of `replace-node` for an empty machine at the address of `machine`, and refuses as
@@ -29,12 +31,15 @@ pub fn forecast_replacement(
         member.require_certificates()?;
     }
 
-    let mut unsaved_settings = Ok(Vec::new());
+    let mut unsaved_settings = Ok(None);
     if let Some(node) = &findings.node
         && let Some(join) = &node.join
         && let Some(old) = &node.before
     {
-        unsaved_settings = join.list_unsaved_settings(old, state).attempt()?;
+        unsaved_settings = join.find_unsaved_settings(old, state).attempt()?;
     }
-    Ok(ReplacementForecast { unsaved_settings })
+    Ok(ReplacementForecast {
+        are_settings_unknown: unsaved_settings.is_err(),
+        unsaved_settings: unsaved_settings.unwrap_or_default(),
+    })
 }

@@ -228,13 +228,14 @@ pub(super) fn predict_losses(
         losses.push(path.into_forecast(scope, &nodes, &data));
     }
 
-    let zones = predict_zones(&machines, &losses, &layout, &data, state)?;
+    let zones = predict_zones(&cx.site, &machines, &losses, &layout, &data, state)?;
     losses.extend(zones);
     Ok(losses)
 }
 
 /// `of_hosts` has the forecast for each of the `machines`, in the same order.
 fn predict_zones(
+    site: &ClusterSite,
     machines: &[LivingMachine],
     of_hosts: &[LossForecast],
     layout: &ServerLayout<'_>,
@@ -253,6 +254,11 @@ fn predict_zones(
         return Ok(Vec::new());
     }
 
+    // A server that SSH doesn't reach may still have a healthy etcd member.
+    let servers = groups::servers(site);
+    let all_nodes = state.nodes()?;
+    let zone_of = |host: &str| state.find_node(site, all_nodes, host).map(node::zone);
+
     let mut by_node = BTreeMap::new();
     for (one, loss) in machines.iter().zip(of_hosts) {
         if let Some(node) = &one.machine.node {
@@ -265,8 +271,10 @@ fn predict_zones(
     collect_all(zones.into_iter().map(|(zone, nodes)| {
         let paths = nodes.iter().filter_map(|node| by_node.get(node).copied());
         let paths: BTreeMap<&str, &RecoveryPath> = paths.collect();
-        let hosts: Vec<&str> = paths.keys().copied().collect();
-        let mut path = plan_recovery(&layout.predict_loss(&hosts), state)?;
+        let mut hosts: Vec<&str> = servers.iter().map(String::as_str).collect();
+        hosts.retain(|host| zone_of(host).as_ref() == Some(&zone));
+        hosts.extend(paths.keys());
+        let mut path = plan_recovery(site, &layout.predict_loss(&hosts), state)?;
         if path.recovery_path == RecoveryPath::Recover {
             path.recovery_path = join_paths(&paths);
         }
@@ -280,7 +288,7 @@ fn join_paths(paths: &BTreeMap<&str, &RecoveryPath>) -> RecoveryPath {
     for (host, path) in paths {
         if let RecoveryPath::Missing(why) = path {
             return RecoveryPath::Missing(OperationError {
-                message: format!("{host} has none"),
+                message: format!("see the warning about its host {host}"),
                 hints: why.hints.clone(),
             });
         }
@@ -326,35 +334,35 @@ fn plan_recovery_path(
     state: &ClusterState,
 ) -> PlanResult<PlannedRecovery> {
     if loss.needs_recovery {
-        return plan_recovery(loss, state);
+        return plan_recovery(&cx.site, loss, state);
     }
 
     let mut effects = loss.effects.clone();
-    let forecast = forecast_replacement(cx, machine.clone(), state).attempt()?;
-    let recovery_path = match forecast.map(|forecast| forecast.unsaved_settings) {
-        Err(why) => RecoveryPath::Missing(why),
-        Ok(Err(why)) => {
-            let why = join_lines(&why.message);
-            effects.push(format!("its own settings are unknown ({why})"));
-            RecoveryPath::ReplaceNode
-        }
-        Ok(Ok(paths)) if paths.is_empty() => RecoveryPath::ReplaceNode,
-        Ok(Ok(paths)) => {
-            effects.push("its own settings are lost".to_owned());
-            let why = format!("no backup set has its own settings in {}", list_some(paths));
-            let create = suggest_command("", "kopsrun backup create");
-            RecoveryPath::Missing(OperationError::new(why).hint(create))
+    let obstacle = match forecast_replacement(cx, machine.clone(), state).attempt()? {
+        Err(why) => Some(why),
+        Ok(forecast) => {
+            if forecast.are_settings_unknown {
+                effects.push("its own settings are unknown".to_owned());
+            } else if forecast.unsaved_settings.is_some() {
+                effects.push("its own settings are lost".to_owned());
+            }
+            forecast.unsaved_settings
         }
     };
+    let recovery_path = obstacle.map_or(RecoveryPath::ReplaceNode, RecoveryPath::Missing);
     Ok(PlannedRecovery {
         effects,
         recovery_path,
     })
 }
 
-fn plan_recovery(loss: &ServerLoss, state: &ClusterState) -> PlanResult<PlannedRecovery> {
+fn plan_recovery(
+    site: &ClusterSite,
+    loss: &ServerLoss,
+    state: &ClusterState,
+) -> PlanResult<PlannedRecovery> {
     let mut effects = loss.effects.clone();
-    let recovery_path = match forecast_recovery(loss.parts, state).attempt()? {
+    let recovery_path = match forecast_recovery(site, loss.parts, state).attempt()? {
         Err(why) => RecoveryPath::Missing(why),
         Ok(set) => {
             if loss.parts.etcd_data
@@ -364,6 +372,9 @@ fn plan_recovery(loss: &ServerLoss, state: &ClusterState) -> PlanResult<PlannedR
                     "all changes since {} are lost",
                     set.taken.strftime("%F %R UTC")
                 ));
+                if !set.has_stacked_control_plane {
+                    effects.push("you need etcd's programs for --programs".to_owned());
+                }
             }
             RecoveryPath::Recover
         }

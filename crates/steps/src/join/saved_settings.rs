@@ -13,7 +13,9 @@ use kopsrun_safe_types::secret::Secret;
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult};
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::variables::{KOPSRUN_KEEP_NODE_SETTINGS, KUBELET_CONFIGURATION};
+use kopsrun_step_engine::wording::list_some;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -34,36 +36,44 @@ fn are_wanted(site: &ClusterSite, old: &ReplacedNode) -> Result<bool, OperationE
 }
 
 impl JoinFindings {
-    /// Returns the paths of the settings that the living node `old` has now, and that its successor
-    /// would get only from a newer backup set.
-    pub fn list_unsaved_settings(
+    /// Returns why the successor of the living node `old` would lack settings that `old` has now, or
+    /// `None` if it would get them all. Refuses if those settings can't be read.
+    pub fn find_unsaved_settings(
         &self,
         old: &ReplacedNode,
         state: &ClusterState,
-    ) -> PlanResult<Vec<String>> {
+    ) -> PlanResult<Option<OperationError>> {
         let site = &self.context.cx.site;
         let template = &self.context.peer;
         if self.context.is_kubesprays() || !are_wanted(site, old)? {
-            return Ok(Vec::new());
+            return Ok(None);
         }
 
         let live = state.template_of(&old.node, template.is_control_plane)?;
         if live.files.is_empty() {
-            return Err(OperationError::new("a report lacks them").into());
+            return Err(OperationError::new("a report lacks the settings files").into());
         }
-
         let own = live.files.clone();
         let mut needed =
             SavedSettings::from_files(site, old, template, own, &template.files)?.files;
-        if !needed.is_empty() {
-            let saved = SavedSettings::from_newest_set(site, old, template, state)?.files;
-            needed.retain(|path, file| {
-                saved
-                    .get(path)
-                    .is_none_or(|other| other.bytes.expose() != file.bytes.expose())
-            });
+        if needed.is_empty() {
+            return Ok(None);
         }
-        Ok(needed.into_keys().collect())
+
+        let saved = match SavedSettings::from_newest_set(site, old, template, state).attempt()? {
+            Ok(saved) => saved.files,
+            Err(why) => return Ok(Some(why)),
+        };
+        needed.retain(|path, file| {
+            saved
+                .get(path)
+                .is_none_or(|other| other.bytes.expose() != file.bytes.expose())
+        });
+        Ok((!needed.is_empty()).then(|| {
+            let paths = list_some(needed.keys());
+            OperationError::new(format!("no backup set has its own settings in {paths}"))
+                .hint(suggest_command("save them", "kopsrun backup create"))
+        }))
     }
 }
 
