@@ -54,7 +54,7 @@ pub fn forecast_upgrade(
             match collect_facts::find_targets(site, &plan, &options.rolling, state).attempt()? {
                 Err(why) => forecast.unchecked = Some(why),
                 Ok(targets) => {
-                    forecast.obstacle = check_targets(site, &targets, to, state).attempt()?.err()
+                    forecast.obstacle = check_targets(site, &targets, to, state).attempt()?.err();
                 }
             }
         }
