@@ -207,10 +207,9 @@ pub fn list_host_paths<'a>(pods: &[&'a Pod]) -> Vec<(&'a str, LocalVolume)> {
     }
     all.into_iter()
         .map(|(path, users)| {
-            (
-                path,
-                describe_volume(&format!("hostPath {path}"), None, &users),
-            )
+            // A tenant chooses the path, which may be very long or have line breaks.
+            let name = format!("hostPath {:.100}", path.escape_debug().to_string());
+            (path, describe_volume(&name, None, &users))
         })
         .collect()
 }
@@ -397,5 +396,9 @@ mod tests {
             describe(Vec::new(), &pods),
             ["hostPath /srv/db (used by default/db-a)"]
         );
+
+        let forged = pod(&format!("/x\nnode9{}", "A".repeat(100_000)), false);
+        let line = describe(Vec::new(), &[forged]).concat();
+        assert!(line.len() < 200 && !line.contains('\n'), "{line}");
     }
 }
