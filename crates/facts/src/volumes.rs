@@ -173,10 +173,10 @@ impl ClaimedVolumes {
 
     /// Returns the name and the claim of each volume that none of these nodes can mount.
     pub fn find_orphans(&self, nodes: &[Node]) -> Vec<(&str, &str)> {
+        let index = NodeIndex::new(nodes);
         let is_orphan = |volume: &PersistentVolume| {
-            let has_node = |affinity| nodes.iter().any(|node| selects_node(affinity, node));
             !is_released(volume)
-                && node_affinity(volume).is_some_and(|affinity| !has_node(affinity))
+                && node_affinity(volume).is_some_and(|affinity| !index.selects_any(affinity))
         };
         let orphans = self.0.iter().filter(|(_, volume)| is_orphan(volume));
         orphans

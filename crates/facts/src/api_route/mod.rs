@@ -173,9 +173,10 @@ impl NodeRoute {
     /// Returns true if this node can hold a virtual IP through which one of `routes` reaches the
     /// API. A virtual IP for an ingress or a Service does not count.
     pub fn can_hold_endpoint(&self, site: &ClusterSite, routes: &[Self]) -> bool {
-        routes
-            .iter()
-            .any(|route| !route.targets.is_disjoint(&self.held) && route.is_external(site))
+        let leads_here =
+            |route: &Self| !route.targets.is_disjoint(&self.held) && route.is_external(site);
+        // Most nodes hold no address, and needn't be compared with all others.
+        !self.held.is_empty() && routes.iter().any(leads_here)
     }
 
     /// Returns true if an API server is ready at the kubelet's endpoint.
@@ -366,7 +367,7 @@ fn describe(site: &ClusterSite, routes: &[NodeRoute]) -> Vec<String> {
 /// The control-plane nodes that can hold the virtual IP through which nodes reach the API, and
 /// those that can't.
 pub struct VirtualIpHolders {
-    able: Vec<String>,
+    pub able: Vec<String>,
     pub unable: Vec<String>,
     /// The number of control-plane hosts, including those that were not read.
     total: usize,
@@ -377,11 +378,9 @@ impl VirtualIpHolders {
     pub fn count(site: &ClusterSite, routes: &[NodeRoute]) -> Option<Self> {
         let hosts = groups::control_plane_hosts(site);
         let list = |can_hold: bool| -> Vec<String> {
-            let chosen = routes
-                .iter()
-                .filter(|route| route.can_hold_endpoint(site, routes) == can_hold);
-            let names = chosen.map(|route| route.host.clone());
-            names.filter(|name| hosts.contains(name)).collect()
+            let servers = routes.iter().filter(|route| hosts.contains(&route.host));
+            let chosen = servers.filter(|route| route.can_hold_endpoint(site, routes) == can_hold);
+            chosen.map(|route| route.host.clone()).collect()
         };
         let holders = Self {
             able: list(true),

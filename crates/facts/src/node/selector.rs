@@ -32,6 +32,8 @@ pub(crate) fn selects_node(selector: &NodeSelector, node: &Node) -> bool {
 /// The nodes by their labels, so that thousands of selectors needn't try each node.
 pub(crate) struct NodeIndex<'a> {
     nodes: &'a [Node],
+    /// All positions in `nodes`.
+    all: Vec<usize>,
     /// The positions in `nodes`, by the key and the value of a label.
     by_label: BTreeMap<(&'a str, &'a str), Vec<usize>>,
 }
@@ -45,28 +47,46 @@ impl<'a> NodeIndex<'a> {
                 by_label.entry(label).or_default().push(position);
             }
         }
-        Self { nodes, by_label }
+        Self {
+            nodes,
+            all: (0..nodes.len()).collect(),
+            by_label,
+        }
+    }
+
+    /// Returns lists of positions. Each node that the selector selects is in at least one.
+    fn list_candidates<'s>(&'s self, selector: &'s NodeSelector) -> Vec<&'s [usize]> {
+        let mut candidates = Vec::new();
+        for term in &selector.node_selector_terms {
+            let mut requirements = term.match_expressions.iter().flatten();
+            let Some(listed) = requirements.find(|one| one.operator == "In") else {
+                return vec![&self.all];
+            };
+            for value in listed.values.iter().flatten() {
+                let found = self.by_label.get(&(listed.key.as_str(), value.as_str()));
+                candidates.extend(found.map(Vec::as_slice));
+            }
+        }
+        candidates
     }
 
     /// Returns the nodes for which [`selects_node`] is true.
     pub(crate) fn list_selected(&self, selector: &NodeSelector) -> Vec<&'a Node> {
-        let mut positions = BTreeSet::<usize>::new();
-        for term in &selector.node_selector_terms {
-            let mut requirements = term.match_expressions.iter().flatten();
-            let Some(listed) = requirements.find(|one| one.operator == "In") else {
-                positions.extend(0..self.nodes.len());
-                break;
-            };
-            for value in listed.values.iter().flatten() {
-                let found = self.by_label.get(&(listed.key.as_str(), value.as_str()));
-                positions.extend(found.into_iter().flatten());
-            }
-        }
-
-        let candidates = positions.into_iter().map(|position| &self.nodes[position]);
+        let positions: BTreeSet<_> = self
+            .list_candidates(selector)
+            .into_iter()
+            .flatten()
+            .collect();
+        let candidates = positions.into_iter().map(|position| &self.nodes[*position]);
         candidates
             .filter(|node| selects_node(selector, node))
             .collect()
+    }
+
+    /// Returns true if [`selects_node`] is true for some node.
+    pub(crate) fn selects_any(&self, selector: &NodeSelector) -> bool {
+        let mut positions = self.list_candidates(selector).into_iter().flatten();
+        positions.any(|position| selects_node(selector, &self.nodes[*position]))
     }
 }
 

@@ -7,6 +7,7 @@ use kopsrun_facts::etcd::events;
 use kopsrun_facts::machine_readings::{AccessStage, MachineReadings};
 use kopsrun_state::{ClusterHost, ClusterState, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
+use std::rc::Rc;
 
 /// The result of [`check_hosts`]. Its hosts are in the order of the inventory.
 #[derive(Default)]
@@ -43,7 +44,16 @@ struct SingleHostFindings<'a> {
     has_events_member: bool,
 }
 
-pub(super) fn check_hosts(site: &ClusterSite, state: &ClusterState) -> PlanResult<HostFindings> {
+pub(super) fn check_hosts(
+    site: &ClusterSite,
+    state: &ClusterState,
+) -> PlanResult<Rc<HostFindings>> {
+    state.compute_once(&["host_findings"], || {
+        collect_findings(site, state).map(Rc::new)
+    })
+}
+
+fn collect_findings(site: &ClusterSite, state: &ClusterState) -> PlanResult<HostFindings> {
     let hosts = site.inventory.hosts();
     let checked = collect_all(hosts.iter().map(|host| check_host(state.host(host))))?;
 

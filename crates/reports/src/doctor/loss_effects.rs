@@ -2,7 +2,7 @@
 
 use crate::cluster_status::overview::list_routes;
 use kopsrun_cluster::ClusterView;
-use kopsrun_facts::api_route::{self, NodeRoute};
+use kopsrun_facts::api_route::{self, NodeRoute, VirtualIpHolders};
 use kopsrun_facts::data_copies::{ApplicationData, DataPlacement};
 use kopsrun_operations::recovery::LostParts;
 use kopsrun_state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
@@ -84,15 +84,14 @@ impl<'a> ServerLayout<'a> {
     /// Describes what the loss of control-plane hosts does to the routes of the other nodes.
     fn describe_routes(&self, hosts: &[&str]) -> Vec<String> {
         let mut effects = Vec::new();
-        let is_lost = |route: &&NodeRoute| hosts.contains(&route.host.as_str());
-        let holders = self.routes.iter().filter(|route| {
-            self.control_plane_hosts.contains(&route.host)
-                && route.can_hold_endpoint(self.site, &self.routes)
-        });
-        let (lost, left): (Vec<_>, Vec<_>) = holders.partition(is_lost);
-        if !lost.is_empty() {
-            let which = if left.is_empty() { "no" } else { "another" };
-            effects.push(format!("{which} node can hold the virtual IP"));
+        if let Some(holders) = VirtualIpHolders::count(self.site, &self.routes) {
+            let able = holders.able.iter();
+            let lost = able.filter(|host| hosts.contains(&host.as_str())).count();
+            if lost == holders.able.len() {
+                effects.push("no node can hold the virtual IP".to_owned());
+            } else if lost > 0 {
+                effects.push("another node can hold the virtual IP".to_owned());
+            }
         }
 
         let servers = hosts
@@ -101,9 +100,12 @@ impl<'a> ServerLayout<'a> {
         let addresses: BTreeSet<String> = servers
             .flat_map(|host| api_route::names_of(self.site, host))
             .collect();
-        let cut_off = self.routes.iter().filter(|route| {
-            !route.targets.is_empty() && route.targets.is_subset(&addresses) && !is_lost(route)
-        });
+        let others = self
+            .routes
+            .iter()
+            .filter(|route| !hosts.contains(&route.host.as_str()));
+        let cut_off =
+            others.filter(|route| !route.targets.is_empty() && route.targets.is_subset(&addresses));
         let count = cut_off.count();
         if count > 0 {
             effects.push(format!(

@@ -31,6 +31,8 @@ use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, StateReader, collect_
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::{OperationError, RunContext, groups};
+use std::rc::Rc;
+use tracing::Instrument;
 
 /// Everything that `doctor` shows.
 #[derive(Default)]
@@ -155,7 +157,7 @@ fn list_findings(site: &ClusterSite, state: &ClusterState) -> PlanResult<Vec<Doc
     ]);
 
     let of_cluster = collect_all(checks)?.concat();
-    let mut findings = checkup.hosts.findings;
+    let mut findings = checkup.hosts.findings.clone();
     findings.extend(of_cluster);
     Ok(findings)
 }
@@ -164,7 +166,7 @@ fn list_findings(site: &ClusterSite, state: &ClusterState) -> PlanResult<Vec<Doc
 struct ClusterCheckup<'a> {
     site: &'a ClusterSite,
     state: &'a ClusterState,
-    hosts: HostFindings,
+    hosts: Rc<HostFindings>,
     overview: ClusterOverview,
     certificates: CertificateListing,
 }
