@@ -46,7 +46,7 @@ pub(crate) mod set_objects;
 pub(crate) mod shard_args;
 pub(crate) mod shared_args;
 pub(crate) mod slow_hosts;
-mod span_log;
+pub(crate) mod span_log;
 pub(crate) mod stderr_progress;
 pub(crate) mod vault_secrets;
 pub(crate) mod warnings;

@@ -8,7 +8,7 @@ use tracing_subscriber::filter::{EnvFilter, FilterExt, filter_fn};
 use tracing_subscriber::fmt::format::FmtSpan;
 use tracing_subscriber::prelude::*;
 
-pub(super) fn start(context: &CommandContext) {
+pub(crate) fn start(context: &CommandContext) {
     let verbose = (context.verbosity >= 3).then_some("debug");
     let Some(levels) = context.variable("RUST_LOG").or(verbose) else {
         return;

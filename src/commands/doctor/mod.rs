@@ -9,7 +9,7 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::plan_args::build_recorded_site;
 use crate::cli::shared_args::OutputFormat;
-use crate::cli::slow_hosts;
+use crate::cli::{slow_hosts, span_log};
 use crate::cluster::common_cause::group_by_cause;
 use crate::output::color::LineTone;
 use crate::output::report::ReportText;
@@ -71,6 +71,7 @@ pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, Cli
         Some(path) => build_recorded_site(path, &args.operation, context)?,
         None => args.operation.site_with_hosts(context)?,
     };
+    span_log::start(context);
     block_on(context, async {
         let mut report = None;
         let checked = if let Some(path) = &args.report {

@@ -80,8 +80,9 @@ pub(super) async fn read_report(cx: &RunContext, reader: &mut StateReader) -> Do
         losses: Vec::new(),
     };
 
-    match reader
-        .decide(|state| forecast::predict_all(cx, state))
+    let predicting = reader.decide(|state| forecast::predict_all(cx, state));
+    match predicting
+        .instrument(tracing::debug_span!("forecast"))
         .await
     {
         Ok(forecast) => {
