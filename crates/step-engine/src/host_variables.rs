@@ -22,6 +22,8 @@ pub struct HostVariables {
     /// them many times.
     declared: Arc<Mutex<AddressesByHost>>,
     observed: Arc<Mutex<BTreeMap<String, ObservedAddress>>>,
+    /// The results of [`ClusterSite::list_cluster_values`], by the name of the variable.
+    cluster_values: Arc<Mutex<BTreeMap<String, Vec<Json>>>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -34,6 +36,7 @@ impl HostVariables {
             render,
             declared: Arc::default(),
             observed: Arc::default(),
+            cluster_values: Arc::default(),
         }
     }
 
@@ -62,6 +65,32 @@ impl ClusterSite {
             message: format!("{host}: {}", why.message),
             ..why
         })
+    }
+
+    /// Returns the different values of a variable that counts for the whole cluster, whichever host
+    /// has it. The hosts are searched only once, because a rollout asks before each node.
+    ///
+    /// # Errors
+    /// Fails if the variable's template can't be rendered for some host.
+    pub fn list_cluster_values(
+        &self,
+        variable: Variable<Json>,
+    ) -> Result<Vec<Json>, OperationError> {
+        let mut known = lock(&self.variables.cluster_values);
+        if let Some(values) = known.get(variable.name()) {
+            return Ok(values.clone());
+        }
+
+        let mut values = Vec::new();
+        for host in self.inventory.hosts() {
+            if let Some(value) = self.variable(&host, variable)?
+                && !values.contains(&value)
+            {
+                values.push(value);
+            }
+        }
+        known.insert(variable.name().to_owned(), values.clone());
+        Ok(values)
     }
 
     /// Returns the directory of the inventory file that names the host, or an empty string if no

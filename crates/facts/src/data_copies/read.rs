@@ -10,29 +10,15 @@ use futures::future::join_all;
 use kopsrun_cluster::kube::{KubeClient, Node};
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
-use kopsrun_step_engine::variables::{KOPSRUN_COPY_RULES, KOPSRUN_IGNORED_COPIES, Variable};
+use kopsrun_step_engine::variables::{KOPSRUN_COPY_RULES, KOPSRUN_IGNORED_COPIES};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::OnceCell;
 
-/// Returns the different values that a variable has. It counts for the whole cluster, whichever
-/// host has it.
-fn list_values(site: &ClusterSite, variable: Variable<Json>) -> Result<Vec<Json>, OperationError> {
-    let mut values = Vec::new();
-    for host in site.inventory.hosts() {
-        if let Some(value) = site.variable(&host, variable)?
-            && !values.contains(&value)
-        {
-            values.push(value);
-        }
-    }
-    Ok(values)
-}
-
 /// Returns the names of the sets and systems that the operator has excluded.
 fn list_ignored(site: &ClusterSite) -> Result<BTreeSet<String>, OperationError> {
     let mut names = BTreeSet::new();
-    for value in list_values(site, KOPSRUN_IGNORED_COPIES)? {
+    for value in site.list_cluster_values(KOPSRUN_IGNORED_COPIES)? {
         match &value {
             Json::String(text) => names.extend(text.split(',').map(|one| one.trim().to_owned())),
             Json::Array(_) => names.extend(items(&value).map(to_text)),
@@ -62,7 +48,7 @@ impl CopyReader {
     /// # Errors
     /// A rule of the inventory is wrong.
     pub fn new(site: &ClusterSite) -> Result<Self, OperationError> {
-        let added = list_values(site, KOPSRUN_COPY_RULES)?;
+        let added = site.list_cluster_values(KOPSRUN_COPY_RULES)?;
         let entries = added.iter().filter_map(Json::as_object).flatten();
         Ok(Self {
             rules: parse_rules(&added)?,
