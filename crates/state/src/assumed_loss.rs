@@ -3,7 +3,6 @@
 use super::{ClusterState, PlanResult};
 use kopsrun_cluster::ClusterView;
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
-use kopsrun_facts::etcd::status::EtcdAccess;
 use kopsrun_step_engine::OperationError;
 
 /// A machine that is assumed to be dead, with an empty one at its address.
@@ -17,7 +16,8 @@ pub struct AssumedLoss {
 
 impl ClusterState {
     /// Calls `plan` as if the machine were lost: its host presents an unconfirmed key, so nothing
-    /// can be read there. Its etcd members are down, and its pods are gone. All other facts stay.
+    /// can be read there. Its etcd members are down, and its pods are gone. Its files are not looked
+    /// for in backup sets, because the caller can still read them live. All other facts stay.
     pub fn assume_lost<T>(&self, machine: AssumedLoss, plan: impl FnOnce() -> T) -> T {
         let before = self.lost_machine.replace(Some(machine));
         let result = plan();
@@ -26,7 +26,7 @@ impl ClusterState {
     }
 
     /// Returns true if the plan runs under [`Self::assume_lost`] for this host.
-    pub fn is_lost_host(&self, host: &str) -> bool {
+    pub(super) fn is_lost_host(&self, host: &str) -> bool {
         let lost = self.lost_machine.borrow();
         lost.as_ref().is_some_and(|lost| lost.host == host)
     }
@@ -43,33 +43,28 @@ impl ClusterState {
         Ok(())
     }
 
+    /// Returns `fact`, or what `remove_host` leaves of it if a machine is lost. `key` names the fact.
+    pub(super) fn hide_lost_host<'a, T: 'static>(
+        &'a self,
+        key: &str,
+        fact: &'a T,
+        remove_host: impl FnOnce(&str) -> T,
+    ) -> PlanResult<&'a T> {
+        let Some(lost) = self.lost_machine.borrow().clone() else {
+            return Ok(fact);
+        };
+        let without = remove_host(&lost.host);
+        self.read_input(&["without_host", key, &lost.host], move |_| Ok(without))
+    }
+
     /// Returns `view` of the etcd cluster `kind`, without the member of a lost machine.
     pub(super) fn hide_lost_member<'a>(
         &'a self,
         kind: EtcdClusterKind,
         view: &'a ClusterView,
     ) -> PlanResult<&'a ClusterView> {
-        let Some(lost) = self.lost_machine.borrow().clone() else {
-            return Ok(view);
-        };
-        let without = view.without_hosts(&[&lost.host]);
-        let key = ["etcd_without", &format!("{kind:?}"), &lost.host];
-        self.read_input(&key, move |_| Ok(without))
-    }
-
-    /// Returns `access` to the etcd cluster `kind`, without the host of a lost machine.
-    pub(super) fn hide_lost_access<'a>(
-        &'a self,
-        kind: EtcdClusterKind,
-        access: &'a EtcdAccess,
-    ) -> PlanResult<&'a EtcdAccess> {
-        let Some(lost) = self.lost_machine.borrow().clone() else {
-            return Ok(access);
-        };
-        let mut without = access.clone();
-        without.hosts.retain(|host| *host != lost.host);
-        let key = ["etcd_access_without", &format!("{kind:?}"), &lost.host];
-        self.read_input(&key, move |_| Ok(without))
+        let key = format!("etcd {kind:?}");
+        self.hide_lost_host(&key, view, |lost| view.without_hosts(&[lost]))
     }
 }
 

@@ -97,7 +97,11 @@ impl ClusterState {
         let access = self.observe(&[&name_etcd_fact(kind, "access")], async move |reader| {
             Ok(EtcdAccess::new(reader.etcd_of(kind).await?))
         })?;
-        self.hide_lost_access(kind, access)
+        self.hide_lost_host(&format!("access {kind:?}"), access, |lost| {
+            let mut without = access.clone();
+            without.hosts.retain(|host| host != lost);
+            without
+        })
     }
 
     /// Returns true if the raft term and the leader are still the same a moment after the view.

@@ -109,6 +109,10 @@ impl ClusterState {
         old_node: WantedArchive,
         template: WantedArchive,
     ) -> PlanResult<Option<&SavedFiles>> {
+        if self.is_lost_host(&old_node.host) {
+            return Ok(None);
+        }
+
         let [old_key, template_key] = [&old_node, &template]
             .map(|archive| format!("{} as {}", archive.host, name_role(!archive.is_worker)));
         self.observe(

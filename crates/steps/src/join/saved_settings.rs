@@ -86,8 +86,7 @@ impl SavedSettings {
         template: &TemplateNode,
         state: &ClusterState,
     ) -> PlanResult<Self> {
-        // A forecast opens a set only if the living node has settings of its own.
-        if !are_wanted(site, old)? || state.is_lost_host(&old.node) {
+        if !are_wanted(site, old)? {
             return Ok(Self::default());
         }
 
