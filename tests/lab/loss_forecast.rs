@@ -110,9 +110,27 @@ fn own_settings_come_back_only_from_a_set(cluster: &KubeCluster) {
     println!("{report}");
     assert!(report.text().contains("run first: backup create"));
 
+    // Another backup doesn't help while it leaves the node out.
+    lab.sh(
+        "node6",
+        "touch '/etc/systemd/system/kubelet.service.d/a\nb'",
+    );
+    assert!(
+        lab.kopsrun(&["backup", "create"])
+            .text()
+            .contains("PARTIAL")
+    );
+    let report = lab.kopsrun(&["doctor"]).text();
+    assert!(
+        report.contains("the last backup failed on this host"),
+        "{report}"
+    );
+    assert!(!report.contains("run first"), "{report}");
+    lab.sh("node6", "rm /etc/systemd/system/kubelet.service.d/a?b");
+
     lab.succeed(&["backup", "create"]);
     assert_predicted(lab, "node6", "replace-node", "");
-    lose_and_replace(lab, "node6").says(0, &[]);
+    lose_and_replace(lab, "node6").says(0, &["programs that only node6 had"]);
     assert!(has_file(lab, "node6", OWN_SETTING));
     assert_small_cluster_works(cluster);
 }

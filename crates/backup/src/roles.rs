@@ -1,7 +1,7 @@
 //! The roles of each node when a set was taken. They come from the inventory, because a node can put any file on its own disk.
 
 use super::manifest::{NodeArchive, SetManifest};
-use kopsrun_cluster::machine::layout::{MANIFESTS, MANIFESTS_ASIDE};
+use kopsrun_cluster::machine::layout::{KUBESPRAY_PKI, MANIFESTS, MANIFESTS_ASIDE};
 use serde::{Deserialize, Serialize};
 use std::ops::Deref;
 
@@ -49,6 +49,11 @@ impl NodeArchive {
     /// which records no roles.
     pub fn is_of_worker(&self) -> bool {
         self.roles.is_some_and(HostRoles::is_worker)
+    }
+
+    /// Returns true if the archive has the cluster's CA where kubespray puts it.
+    pub fn is_of_kubespray(&self) -> bool {
+        self.file(&format!("{KUBESPRAY_PKI}/ca.crt")).is_some()
     }
 
     /// Returns true if the archive has the manifest of this static pod, even one that is moved aside.

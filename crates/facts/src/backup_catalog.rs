@@ -9,7 +9,6 @@ use kopsrun_backup::{
     BackupError, BackupSet, ClusterFingerprint, DrillVerification, KnownCluster, SetDirectory,
     SetListing, UnpackDirectory,
 };
-use kopsrun_cluster::machine::layout::KUBESPRAY_PKI;
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::BackupLocations;
 use serde::{Deserialize, Serialize};
@@ -121,6 +120,9 @@ pub struct ListedSet {
     /// True if a control-plane node has its keys where kubespray puts them.
     #[serde(default)]
     pub is_of_kubespray: bool,
+    /// The hosts whose files could not be saved.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_hosts: Vec<String>,
     /// The version of the API servers, or `None` if the set doesn't record it.
     #[serde(default)]
     pub kubernetes_version: Option<String>,
@@ -189,12 +191,6 @@ fn has_external_etcd(manifest: &SetManifest) -> bool {
         && manifest.is_complete()
 }
 
-fn is_of_kubespray(manifest: &SetManifest) -> bool {
-    let authority = format!("{KUBESPRAY_PKI}/ca.crt");
-    let archives = manifest.control_planes(&[]);
-    archives.iter().any(|node| node.file(&authority).is_some())
-}
-
 impl ListedSet {
     /// Returns `None` if the set has no snapshot, or lacks one of its files.
     fn new(set: &BackupSet) -> Option<Self> {
@@ -204,6 +200,8 @@ impl ListedSet {
         }
 
         let verification = set.read_verification();
+        let archives = set.manifest.control_planes(&[]);
+        let missing = set.manifest.missing.iter();
         Some(Self {
             name: set.manifest.set.clone(),
             taken: set.manifest.taken,
@@ -211,7 +209,8 @@ impl ListedSet {
             cluster_id: snapshot.cluster_id.clone(),
             revision: snapshot.summary.revision,
             has_stacked_control_plane: set.manifest.has_stacked_control_plane(),
-            is_of_kubespray: is_of_kubespray(&set.manifest),
+            is_of_kubespray: archives.iter().any(|node| node.is_of_kubespray()),
+            missing_hosts: missing.map(|missing| missing.node.clone()).collect(),
             has_external_etcd: has_external_etcd(&set.manifest),
             kubernetes_version: set.manifest.kubernetes_version.clone(),
             lacks_api_check: verification

@@ -10,7 +10,8 @@ use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::suggest_command;
 
-/// A rebuild needs kubeadm's configuration v1beta4, which came with this minor version.
+/// A rebuild needs kubeadm's configuration v1beta4, which came with this minor version. The list of
+/// sets has only their versions; the rebuild checks the configuration itself.
 const FIRST_REBUILT_MINOR: u32 = 31;
 
 /// The parts of a cluster of which no machine is left.

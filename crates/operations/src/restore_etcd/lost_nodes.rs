@@ -102,12 +102,11 @@ pub(crate) fn list_lost_hosts<'a>(
     state: &ClusterState,
 ) -> PlanResult<LostHosts<'a>> {
     let control_plane_hosts = groups::control_plane_hosts(site);
-    let authority = format!("{KUBESPRAY_PKI}/ca.crt");
     let archives = candidates
         .iter()
         .filter(|host| control_plane_hosts.contains(host))
         .filter_map(|host| set.manifest.member_archive(host))
-        .filter(|one| one.file(API_SERVER_MANIFEST).is_some() && one.file(&authority).is_some());
+        .filter(|one| one.file(API_SERVER_MANIFEST).is_some() && one.is_of_kubespray());
     let archives: Vec<_> = archives.collect();
     if archives.is_empty() {
         return Ok(LostHosts::default());

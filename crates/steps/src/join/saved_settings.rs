@@ -69,11 +69,26 @@ impl JoinFindings {
                 .get(path)
                 .is_none_or(|other| other.bytes.expose() != file.bytes.expose())
         });
-        Ok((!needed.is_empty()).then(|| {
-            let paths = list_some(needed.keys());
-            OperationError::new(format!("no backup set has its own settings in {paths}"))
-                .hint(suggest_command("save them", "kopsrun backup create"))
-        }))
+        if needed.is_empty() {
+            return Ok(None);
+        }
+
+        let mut lack = format!(
+            "no backup set has its own settings in {}",
+            list_some(needed.keys())
+        );
+        let sets = state.controller_sets();
+        let cluster = state.expected_cluster()?;
+        let newest = sets?.list_sets_of(cluster).pop();
+        let mut hints = vec![suggest_command("save them", "kopsrun backup create")];
+        if newest.is_some_and(|set| set.missing_hosts.contains(&old.node)) {
+            lack += ", and the last backup failed on this host";
+            hints.insert(
+                0,
+                "repair the cause first; each backup that fails there names it".into(),
+            );
+        }
+        Ok(Some(OperationError::new(lack).hints(hints)))
     }
 }
 
@@ -133,6 +148,10 @@ impl SavedSettings {
                 paths.join(", ")
             );
             settings.notes.push(note);
+            settings.notes.push(format!(
+                "programs that only {} had, such as a second runtime, are in no backup set: install them again",
+                old.node
+            ));
         }
         Ok(settings)
     }
