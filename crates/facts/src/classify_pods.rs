@@ -35,9 +35,14 @@ pub enum PodLoss {
     Unmanaged,
 }
 
-pub fn classify_pod(pod: &Pod, consent: AllowedLosses) -> PodAction {
+/// Returns true if a kubelet has created the pod, to show one of its static pods.
+pub(crate) fn is_mirror_pod(pod: &Pod) -> bool {
     let annotations = pod.metadata.annotations.as_ref();
-    if annotations.is_some_and(|a| a.contains_key("kubernetes.io/config.mirror")) {
+    annotations.is_some_and(|all| all.contains_key("kubernetes.io/config.mirror"))
+}
+
+pub fn classify_pod(pod: &Pod, consent: AllowedLosses) -> PodAction {
+    if is_mirror_pod(pod) {
         return PodAction::Stay;
     }
     // A finished pod has nothing left to lose.

@@ -9,7 +9,7 @@ use kopsrun_facts::data_copies::{
     ApplicationData, CopyReader, DEFAULT_TIMEOUT, DataSet, NodeDisks,
 };
 use kopsrun_facts::node;
-use kopsrun_facts::volumes::{ClaimedVolumes, LocalVolume};
+use kopsrun_facts::volumes::ClaimedVolumes;
 use kopsrun_journal::RunSummary;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::intents::read_intent;
@@ -350,20 +350,12 @@ pub async fn wait_for_prometheus(
         .await
 }
 
-/// Returns the node with the claims of these volumes, which are on its machine.
-pub(crate) fn list_disks(node: &str, volumes: &[LocalVolume]) -> NodeDisks {
-    NodeDisks {
-        node: node.to_owned(),
-        claims: volumes.iter().filter_map(LocalVolume::name_claim).collect(),
-    }
-}
-
 /// Refuses if the loss of these disks would destroy a last copy, or if that is unknown.
 pub(crate) fn refuse_last_copies(
     data: &ApplicationData,
     disks: &NodeDisks,
 ) -> Result<(), OperationError> {
-    let node = &disks.node;
+    let node = list_some(&disks.nodes);
     let last = list_some(data.list_last_copies(disks));
     if !last.is_empty() {
         return Err(OperationError::new(format!(
@@ -400,7 +392,7 @@ pub async fn check_last_copies(
             volumes = claimed.find_local(own, &nodes, &pods);
         }
     }
-    refuse_last_copies(&data, &list_disks(name, &volumes))
+    refuse_last_copies(&data, &NodeDisks::new([name], &volumes))
 }
 
 /// Reads the data sets, and refuses if the node has the only copy from which missing ones can be
@@ -435,7 +427,7 @@ mod tests {
         let make_copy = |node: &str, is_healthy| DataCopy {
             node: Some(node.to_owned()),
             is_healthy,
-            claims: Vec::new(),
+            ..DataCopy::default()
         };
         let set = DataSet {
             name: "shop/db".to_owned(),

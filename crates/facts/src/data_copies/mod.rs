@@ -11,19 +11,24 @@ pub use machine_loss::{DataLoss, DataPlacement};
 pub use read::CopyReader;
 pub use rules::DEFAULT_TIMEOUT;
 
+use crate::volumes::LocalVolume;
 use kopsrun_step_engine::wording::{count_of, list_some};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 /// One copy of a data set or, if the set is sharded, one of its members.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataCopy {
-    /// The node's name, or `None` for a pod that is Pending.
+    /// The node's name, or `None` for a Pending pod that is pinned to no node.
     pub node: Option<String>,
     pub is_healthy: bool,
     /// The PersistentVolumeClaims with the data, as `namespace/name`. Without any, the data are on
     /// the node's machine.
     pub claims: Vec<String>,
+    /// What the member does, such as `broker`. Only a member with the same role can stand for it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub roles: BTreeSet<String>,
 }
 
 /// A volume, a database or a storage cluster.
@@ -72,11 +77,43 @@ pub struct ApplicationData {
     pub unused_settings: Vec<String>,
 }
 
-/// A node, with the claims whose volumes are on its machine, as `namespace/name`.
+/// The machines of some nodes.
 #[derive(Debug, Clone, Default)]
 pub struct NodeDisks {
-    pub node: String,
-    pub claims: BTreeSet<String>,
+    pub nodes: BTreeSet<String>,
+    /// The claims whose volumes are on these machines, as `namespace/name`.
+    claims: BTreeSet<String>,
+}
+
+impl NodeDisks {
+    /// `volumes` are those on the machines of `nodes`.
+    pub fn new<'a>(
+        nodes: impl IntoIterator<Item = &'a str>,
+        volumes: impl IntoIterator<Item = &'a LocalVolume>,
+    ) -> Self {
+        let claims = volumes.into_iter().filter_map(LocalVolume::name_claim);
+        Self {
+            nodes: nodes.into_iter().map(str::to_owned).collect(),
+            claims: claims.collect(),
+        }
+    }
+}
+
+/// What is left of a data set without some of its copies. The worse one is the smaller.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct SetRemainder<'a> {
+    /// The number of healthy copies. It is 0 if a role is missing, because the rest is of no use then.
+    count: usize,
+    missing_role: Option<&'a String>,
+}
+
+impl fmt::Display for SetRemainder<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.missing_role {
+            Some(role) => write!(f, "no {role}"),
+            None => write!(f, "{}", self.count),
+        }
+    }
 }
 
 impl DataCopy {
@@ -86,7 +123,7 @@ impl DataCopy {
 
     fn is_stored_on(&self, disks: &NodeDisks) -> bool {
         if self.claims.is_empty() {
-            return self.is_on(&disks.node);
+            return self.node.iter().any(|node| disks.nodes.contains(node));
         }
         self.claims.iter().any(|claim| disks.claims.contains(claim))
     }
@@ -105,14 +142,32 @@ impl DataSet {
         self.copies.iter().any(|copy| copy.is_stored_on(disks))
     }
 
-    fn count_healthy_beside(&self, node: &str) -> usize {
-        let others = self.copies.iter().filter(|copy| !copy.is_on(node));
-        others.filter(|copy| copy.is_healthy).count()
+    /// Returns what is left without the copies for which `is_gone` is true.
+    fn find_remainder(&self, is_gone: impl Fn(&DataCopy) -> bool) -> SetRemainder<'_> {
+        let mut gone_roles = BTreeSet::new();
+        let mut healthy = Vec::new();
+        for copy in &self.copies {
+            if is_gone(copy) {
+                gone_roles.extend(&copy.roles);
+            } else if copy.is_healthy {
+                healthy.push(copy);
+            }
+        }
+
+        let is_kept = |role: &&String| healthy.iter().any(|copy| copy.roles.contains(*role));
+        let missing_role = gone_roles.into_iter().find(|role| !is_kept(role));
+        SetRemainder {
+            count: missing_role.map_or(healthy.len(), |_| 0),
+            missing_role,
+        }
     }
 
-    fn count_survivors(&self, disks: &NodeDisks) -> usize {
-        let others = self.copies.iter().filter(|copy| !copy.is_stored_on(disks));
-        others.filter(|copy| copy.is_healthy).count()
+    fn find_running_beside(&self, node: &str) -> SetRemainder<'_> {
+        self.find_remainder(|copy| copy.is_on(node))
+    }
+
+    fn find_survivors(&self, disks: &NodeDisks) -> SetRemainder<'_> {
+        self.find_remainder(|copy| copy.is_stored_on(disks))
     }
 
     /// Returns true if data may be lost when copies go and only so many healthy ones stay. Any
@@ -172,15 +227,15 @@ impl DataSet {
 
     /// Returns the fewest copies that work while one of these nodes is down, and the words for that
     /// case. Returns `None` if none of the nodes has a copy.
-    fn find_worst_outage(&self, nodes: &BTreeSet<&str>) -> Option<(usize, String)> {
+    fn find_worst_outage(&self, nodes: &BTreeSet<&str>) -> Option<(SetRemainder<'_>, String)> {
         let own = self.copies.iter().filter_map(|copy| copy.node.as_deref());
         let own: BTreeSet<&str> = own.filter(|node| nodes.contains(node)).collect();
         let left = own
             .iter()
-            .map(|node| self.count_healthy_beside(node))
+            .map(|node| self.find_running_beside(node))
             .min()?;
 
-        let is_worst = |node: &&str| self.count_healthy_beside(node) == left;
+        let is_worst = |node: &&str| self.find_running_beside(node) == left;
         let worst: Vec<&str> = own.into_iter().filter(is_worst).collect();
         let which = match worst.as_slice() {
             [node] => node,
@@ -200,7 +255,7 @@ impl ApplicationData {
         let nodes: BTreeSet<&str> = nodes.iter().copied().collect();
         self.describe_sets(|set| {
             let (left, case) = set.find_worst_outage(&nodes)?;
-            let warning = if left == 0 { "UNAVAILABLE: " } else { "" };
+            let warning = if left.count == 0 { "UNAVAILABLE: " } else { "" };
             Some((warning, format!("{left} {case}")))
         })
     }
@@ -211,9 +266,12 @@ impl ApplicationData {
             if !set.is_stored_on(disks) {
                 return None;
             }
-            let left = set.count_survivors(disks);
-            let warning = if left == 0 { "LOST: " } else { "" };
-            Some((warning, format!("{left} without {}", disks.node)))
+            let left = set.find_survivors(disks);
+            let warning = if left.count == 0 { "LOST: " } else { "" };
+            Some((
+                warning,
+                format!("{left} without {}", list_some(&disks.nodes)),
+            ))
         })
     }
 
@@ -244,7 +302,7 @@ impl ApplicationData {
         }
         if !unhealthy.is_empty() {
             notes.push(format!(
-                "unhealthy already, and not waited for: {}",
+                "unhealthy already, and waited for only if an earlier try has caused it: {}",
                 list_some(unhealthy)
             ));
         }
@@ -264,7 +322,7 @@ impl ApplicationData {
     /// Returns the names of the sets that have a copy on these disks, and no healthy one elsewhere.
     pub fn list_last_copies(&self, disks: &NodeDisks) -> Vec<&str> {
         let stored = self.sets.values().filter(|set| set.is_stored_on(disks));
-        let last = stored.filter(|set| set.may_be_lost(set.count_survivors(disks)));
+        let last = stored.filter(|set| set.may_be_lost(set.find_survivors(disks).count));
         last.map(|set| set.name.as_str()).collect()
     }
 
@@ -272,7 +330,9 @@ impl ApplicationData {
     pub fn find_spare_copy(&self, claim: &str, disks: &NodeDisks) -> Option<&DataSet> {
         let has_claim = |copy: &DataCopy| copy.claims.iter().any(|own| own == claim);
         self.sets.values().find(|set| {
-            !set.is_sharded && set.copies.iter().any(has_claim) && set.count_survivors(disks) > 0
+            !set.is_sharded
+                && set.copies.iter().any(has_claim)
+                && set.find_survivors(disks).count > 0
         })
     }
 
@@ -280,7 +340,7 @@ impl ApplicationData {
     pub fn list_rebuilt_from(&self, node: &str) -> Vec<&DataSet> {
         let needs_node = |set: &&DataSet| {
             let healthy = set.count_healthy();
-            healthy > 0 && set.wanted > Some(healthy) && set.count_healthy_beside(node) == 0
+            healthy > 0 && set.wanted > Some(healthy) && set.find_running_beside(node).count == 0
         };
         self.sets.values().filter(needs_node).collect()
     }

@@ -2,6 +2,8 @@
 
 use super::{DataCopy, DataSet};
 use crate::api_resources::is_plain;
+use crate::classify_pods::is_mirror_pod;
+use crate::node::selector::HOSTNAME;
 use crate::settings::{items, parse_document, to_text};
 use crate::volumes::list_claims;
 use kopsrun_cluster::kube::{Pod, node_of, pod_is_ready};
@@ -55,6 +57,9 @@ pub(super) struct CopyObjects {
     node: Option<String>,
     #[serde(default)]
     healthy_when: Json,
+    /// The conditions under which a member has each role.
+    #[serde(default)]
+    roles: BTreeMap<String, Json>,
 }
 
 /// The objects that show how far a rebuild has come.
@@ -112,7 +117,8 @@ impl CopyRule {
             expressions.extend([progress.owner.as_str(), progress.percent.as_str()]);
         }
         let conditions = [&rule.safe_when, &copies.healthy_when];
-        for condition in conditions.into_iter().chain(&rule.skip_when) {
+        let optional = rule.skip_when.iter().chain(copies.roles.values());
+        for condition in conditions.into_iter().chain(optional) {
             let parts = items(condition).chain([condition]);
             expressions.extend(parts.filter_map(Json::as_str));
         }
@@ -185,6 +191,15 @@ pub(super) struct SystemSets<'a> {
 fn read_metadata(object: &Json, field: &str) -> String {
     let text = object["metadata"][field].as_str();
     text.unwrap_or_default().to_owned()
+}
+
+/// Returns the pod's node. A Pending pod has the node that it is pinned to, because the data of its
+/// predecessor are still there.
+fn find_home(pod: &Pod) -> Option<&str> {
+    node_of(pod).or_else(|| {
+        let selector = pod.spec.as_ref()?.node_selector.as_ref()?;
+        selector.get(HOSTNAME).map(String::as_str)
+    })
 }
 
 impl<'a> SystemSets<'a> {
@@ -268,11 +283,21 @@ impl<'a> SystemSets<'a> {
             node: templar.evaluate_text(source.node.as_ref()),
             is_healthy: object["metadata"]["deletionTimestamp"].is_null()
                 && templar.check_condition(&source.healthy_when) == Ok(true),
-            claims: Vec::new(),
+            ..DataCopy::default()
         };
+        for (role, condition) in &source.roles {
+            if templar.check_condition(condition) == Ok(true) {
+                copy.roles.insert(role.clone());
+            }
+        }
+
         if source.resource == PODS {
             let pod = Pod::deserialize(object).unwrap_or_default();
-            copy.node = copy.node.or_else(|| node_of(&pod).map(str::to_owned));
+            // Root on any node can create such a pod, in any namespace and with any labels.
+            if is_mirror_pod(&pod) {
+                return;
+            }
+            copy.node = copy.node.or_else(|| find_home(&pod).map(str::to_owned));
             copy.is_healthy &= pod_is_ready(&pod);
             copy.claims = list_claims(&pod).collect();
         }

@@ -33,8 +33,10 @@ Rook:
   note: Ceph spreads its copies over the OSDs, so only its own health shows whether data are safe
   safe_when:
     - item.status.ceph.health in ['HEALTH_OK', 'HEALTH_WARN']
-    - item.status.ceph.details.PG_DEGRADED is undefined
-    - item.status.ceph.details.PG_AVAILABILITY is undefined
+    # With each of these, some data have too few copies, or none that works.
+    - >-
+      not item.status.ceph.details | default({}, true) | list
+      | intersect(['PG_DEGRADED', 'PG_AVAILABILITY', 'PG_DAMAGED', 'OBJECT_UNFOUND', 'POOL_NO_REDUNDANCY'])
   # Rook itself sets `noout` during a drain, which Ceph reports with these two warnings.
   warnings: item.status.ceph.details | default({}, true) | list | difference(['OSDMAP_FLAGS', 'OSD_FLAGS'])
   # The rest of that message changes with each write of a client, which is no progress.
@@ -45,6 +47,9 @@ Rook:
   copies:
     resource: pods
     selector: app in (rook-ceph-osd,rook-ceph-mon)
+    roles:
+      OSD: item.metadata.labels.app == 'rook-ceph-osd'
+      monitor: item.metadata.labels.app == 'rook-ceph-mon'
 
 CloudNativePG:
   resource: clusters.postgresql.cnpg.io
@@ -58,6 +63,8 @@ CloudNativePG:
     resource: pods
     selector: cnpg.io/podRole=instance
     owner: item.metadata.labels['cnpg.io/cluster']
+    # A pod that somebody has made by hand with the same labels has no data.
+    healthy_when: item.metadata.ownerReferences[0].kind == 'Cluster'
 
 Strimzi:
   resource: kafkas.kafka.strimzi.io
@@ -67,6 +74,13 @@ Strimzi:
     resource: pods
     selector: strimzi.io/kind=Kafka,strimzi.io/component-type in (kafka,zookeeper)
     owner: item.metadata.labels['strimzi.io/cluster']
+    roles:
+      # Before KRaft, each Kafka pod was a broker, and had no label that says so.
+      broker:
+        - item.metadata.labels['strimzi.io/component-type'] == 'kafka'
+        - item.metadata.labels['strimzi.io/broker-role'] | default('true') == 'true'
+      controller: item.metadata.labels['strimzi.io/controller-role'] | default('') == 'true'
+      ZooKeeper: item.metadata.labels['strimzi.io/component-type'] == 'zookeeper'
 
 Elasticsearch:
   resource: elasticsearches.elasticsearch.k8s.elastic.co
@@ -83,3 +97,9 @@ Elasticsearch:
     resource: pods
     selector: elasticsearch.k8s.elastic.co/cluster-name
     owner: item.metadata.labels['elasticsearch.k8s.elastic.co/cluster-name']
+    roles:
+      master: item.metadata.labels['elasticsearch.k8s.elastic.co/node-master'] == 'true'
+      # Each tier has a label of its own, such as node-data_hot.
+      data pod: >-
+        item.metadata.labels | dict2items | selectattr('key', 'match', 'elasticsearch.k8s.elastic.co/node-data')
+        | selectattr('value', 'eq', 'true') | list | length > 0

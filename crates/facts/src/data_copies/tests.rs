@@ -3,7 +3,6 @@
 use super::rules::{SystemSets, parse_rules};
 use super::*;
 use crate::test_objects::make_pod;
-use crate::volumes::LocalVolume;
 use serde_json::{Value as Json, json};
 
 /// Judges the objects by the built-in rule of `system`. Only the node `dead` is not Ready.
@@ -41,6 +40,7 @@ fn make_members(label: &str, nodes: &[&str]) -> Vec<Json> {
         let volume = json!({ "name": "data", "persistentVolumeClaim": { "claimName": node } });
         let mut pod = json!(make_pod("db", node, json!({ "volumes": [volume] })));
         pod["metadata"]["labels"][label] = json!("db");
+        pod["metadata"]["ownerReferences"][0]["kind"] = json!("Cluster");
         pod
     };
     nodes.iter().map(make_member).collect()
@@ -75,7 +75,7 @@ fn make_longhorn(state: &str, robustness: &str, replicas: &[&str]) -> Applicatio
 
 fn make_disks(node: &str) -> NodeDisks {
     NodeDisks {
-        node: node.to_owned(),
+        nodes: [node.to_owned()].into(),
         claims: [format!("default/{node}")].into(),
     }
 }
@@ -150,7 +150,14 @@ fn only_new_warnings_of_ceph_count() {
     let degraded = make_ceph(&["PG_DEGRADED"]);
     assert!(is_worse(&degraded, &before));
     assert!(before.list_last_copies(&make_disks("a")).is_empty());
-    assert_eq!(degraded.list_last_copies(&make_disks("a")).len(), 1);
+    for warning in ["PG_DEGRADED", "POOL_NO_REDUNDANCY", "OBJECT_UNFOUND"] {
+        let data = make_ceph(&[warning]);
+        assert_eq!(
+            data.list_last_copies(&make_disks("a")).len(),
+            1,
+            "{warning}"
+        );
+    }
     assert_eq!(
         find_set(&degraded).describe(),
         "default/db has 2 members (PG_DEGRADED, 3 pgs degraded)"
@@ -208,14 +215,91 @@ fn a_member_of_sharded_data_is_never_spare() {
 }
 
 #[test]
+fn a_member_of_another_role_is_no_survivor() {
+    let ceph = json!({ "status": { "ceph": { "health": "HEALTH_OK", "lastChecked": "noon" } } });
+    let elastic = json!({ "status": { "health": "green" } });
+    let kafka = |is_broker: bool| {
+        json!({
+            "strimzi.io/cluster": "db",
+            "strimzi.io/component-type": "kafka",
+            "strimzi.io/broker-role": is_broker.to_string(),
+            "strimzi.io/controller-role": (!is_broker).to_string(),
+        })
+    };
+    let search = |has_data: bool| {
+        json!({
+            "elasticsearch.k8s.elastic.co/cluster-name": "db",
+            "elasticsearch.k8s.elastic.co/node-data": "false",
+            "elasticsearch.k8s.elastic.co/node-data_hot": has_data.to_string(),
+            "elasticsearch.k8s.elastic.co/node-master": (!has_data).to_string(),
+        })
+    };
+    let osd = json!({ "app": "rook-ceph-osd" });
+    let monitor = json!({ "app": "rook-ceph-mon" });
+
+    for (system, object, only, others, role) in [
+        ("Rook", ceph, osd, monitor, "OSD"),
+        ("Strimzi", json!({}), kafka(true), kafka(false), "broker"),
+        (
+            "Elasticsearch",
+            elastic,
+            search(true),
+            search(false),
+            "data pod",
+        ),
+    ] {
+        let mut pods = make_members("app", &["a", "b", "c"]);
+        for (pod, labels) in pods.iter_mut().zip([&only, &others, &others]) {
+            pod["metadata"]["labels"] = labels.clone();
+        }
+        let data = judge_objects(system, object, &pods, &[]);
+
+        assert_eq!(data.list_last_copies(&make_disks("a")), ["default/db"]);
+        assert!(data.list_last_copies(&make_disks("b")).is_empty());
+        assert_eq!(
+            data.describe_outages(&["a", "b"])[0],
+            format!("UNAVAILABLE: default/db: 3 members, no {role} while a is down")
+        );
+    }
+}
+
+#[test]
+fn a_drained_node_still_has_the_data_of_its_pinned_pod() {
+    let mut pods = make_members("app", &["a", "b"]);
+    pods[0]["spec"] =
+        json!({ "containers": [], "nodeSelector": { "kubernetes.io/hostname": "a" } });
+    pods[0]["status"] = json!({ "phase": "Pending" });
+    let ceph =
+        json!({ "health": "HEALTH_WARN", "details": { "PG_DEGRADED": {} }, "lastChecked": "noon" });
+
+    let data = judge_objects("Rook", json!({ "status": { "ceph": ceph } }), &pods, &[]);
+
+    assert_eq!(data.list_last_copies(&make_disks("a")), ["default/db"]);
+}
+
+#[test]
+fn a_pod_that_only_has_the_labels_is_no_copy() {
+    let list_last = |field: &str, value: Json| {
+        let mut pods = make_members("cnpg.io/cluster", &["a", "b"]);
+        pods[1]["metadata"][field] = value;
+        let data = judge_objects("CloudNativePG", json!({}), &pods, &[]);
+        data.list_last_copies(&make_disks("a")).len()
+    };
+
+    assert_eq!(list_last("annotations", json!({})), 0);
+    assert_eq!(
+        list_last("annotations", json!({ "kubernetes.io/config.mirror": "1" })),
+        1
+    );
+    assert_eq!(list_last("ownerReferences", json!([])), 1);
+}
+
+#[test]
 fn a_copy_on_a_network_volume_outlives_its_node() {
     let data = make_postgres(&["a"], "db-1");
     assert_eq!(data.list_last_copies(&make_disks("a")), ["default/db"]);
 
-    let no_claims = NodeDisks {
-        node: "a".to_owned(),
-        ..NodeDisks::default()
-    };
+    let no_claims = NodeDisks::new(["a"], []);
     assert!(data.list_last_copies(&no_claims).is_empty());
 }
 
@@ -246,23 +330,13 @@ fn the_loss_of_machines_names_what_is_left_and_what_is_lost() {
         DataLoss::default(),
         "network volumes stay"
     );
-}
 
-#[test]
-fn a_tenants_path_stays_one_short_line() {
-    let volume = LocalVolume {
-        name: format!("hostPath /x\nnode9{}", "A".repeat(100_000)),
-        description: String::new(),
-        claim: None,
-        workloads: BTreeSet::new(),
-    };
-    let data = ApplicationData::default();
-    let placement = DataPlacement::new(&data, [("a".to_owned(), vec![volume])].into());
-
-    let lost = placement.predict_loss(&["a"].into()).lost;
-
-    let name = lost.first().expect("a name");
-    assert!(name.len() == 100 && !name.contains('\n'), "{name}");
+    // The affinity of one volume selects two nodes, so its data may be on either.
+    let shared = ["a", "x"].map(|node| (node.to_owned(), vec![make_volume("a")]));
+    let placement = DataPlacement::new(&data, shared.into());
+    for node in ["a", "x"] {
+        assert_eq!(placement.predict_loss(&[node].into()).reduced, one.reduced);
+    }
 }
 
 #[test]

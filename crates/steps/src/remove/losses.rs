@@ -2,7 +2,7 @@
 //! is stored on the node's machine.
 
 use super::{RemoveFacts, RemoveGoal, RemoveOptions};
-use crate::data_gate::{list_disks, refuse_last_copies};
+use crate::data_gate::refuse_last_copies;
 use crate::drain::{PodSurvey, advise_downtime};
 use kopsrun_cluster::kube::{Node, Pod, controller, node_of};
 use kopsrun_facts::data_copies::{DataSet, NodeDisks};
@@ -241,7 +241,7 @@ impl RemoveFacts {
     }
 
     fn list_disks(&self) -> NodeDisks {
-        list_disks(&self.node, &self.at_stake.volumes)
+        NodeDisks::new([self.node.as_str()], &self.at_stake.volumes)
     }
 
     /// Returns the data set of which the volume has only one copy among several healthy ones.
