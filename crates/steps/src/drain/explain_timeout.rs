@@ -54,11 +54,12 @@ pub(super) fn failure(
     }
 
     if can_time_help {
-        advice.insert("to wait longer, raise --drain-timeout".to_owned());
+        advice.insert(WAIT_LONGER.to_owned());
     }
     advice.into_iter().fold(failure, OperationError::hint)
 }
 
+const WAIT_LONGER: &str = "to wait longer, raise --drain-timeout; that doesn't help if the evicted replicas can only run on this node";
 const MORE_REPLICAS: &str = "add replicas (kubectl scale), repair replicas that aren't Ready, or relax the PodDisruptionBudget";
 
 /// Returns the remedy for a pod that neither more replicas nor more time would unblock, or `None`
