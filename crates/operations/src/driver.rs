@@ -144,7 +144,7 @@ async fn make_plan<'a, O: Operation>(
     let facts = Box::pin(reader.decide(|state| operation.decide(cx, state))).await?;
     let facts = Box::pin(operation.preview_children(cx, facts)).await?;
     let mut plan = operation.plan(cx, &facts)?;
-    if !needs_watch::<O>(cx, &plan) {
+    if !needs_watch(operation, cx, &plan) {
         return Ok((facts, plan, None));
     }
 
@@ -169,10 +169,14 @@ async fn make_plan<'a, O: Operation>(
     Ok((facts, plan, watch))
 }
 
-fn needs_watch<O: Operation>(cx: &RunContext, plan: &OperationPlan) -> bool {
-    // A run that was killed after its last step must still do the comparison.
-    let is_idle = plan.part.planned.is_empty() && (cx.mode.plan_only || !outcome::has_baseline(cx));
-    O::WATCHES_KUBERNETES && !is_idle
+fn needs_watch<O: Operation>(operation: &O, cx: &RunContext, plan: &OperationPlan) -> bool {
+    // A run that stopped after its last step must still wait for rebuilds, and do the comparison.
+    let is_unchecked = || {
+        !cx.mode.plan_only
+            && (outcome::has_baseline(cx)
+                || data_gate::has_awaited_rebuilds(cx, operation.command()))
+    };
+    O::WATCHES_KUBERNETES && (!plan.part.planned.is_empty() || is_unchecked())
 }
 
 fn changes_hosts<O: Operation>(plan: &OperationPlan) -> bool {

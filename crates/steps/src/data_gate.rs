@@ -109,6 +109,15 @@ pub(crate) fn has_touched_data(cx: &RunContext) -> Result<bool, OperationError> 
     Ok(!CopyBaseline::read(cx)?.touched.is_empty())
 }
 
+/// Returns true if an unfinished attempt of `command` has not seen the end of the rebuilds that it
+/// has caused. A record that can't be read counts too, so that its error is reported.
+pub fn has_awaited_rebuilds(cx: &RunContext, command: &str) -> bool {
+    match find_earlier_baseline(cx, command, BASELINE, |one: &CopyBaseline| one.since) {
+        Ok(earlier) => earlier.is_some_and(|(_, one)| !one.touched.is_subset(&one.reduced)),
+        Err(_) => true,
+    }
+}
+
 /// Returns false for a node that has failed, or that an earlier run has left half done. It may be the
 /// very reason for an alert or for a missing copy. A person's cordon stops no copy.
 fn must_pass_gate(site: &ClusterSite, node: &Node) -> bool {
