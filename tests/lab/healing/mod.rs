@@ -5,7 +5,7 @@ mod causes;
 mod kubeadm;
 mod last_word;
 mod messages;
-mod monitoring;
+pub mod monitoring;
 mod others;
 mod partitions;
 mod restraint;
@@ -19,7 +19,7 @@ use std::process::Child;
 use std::time::{Duration, Instant};
 
 /// A check of the node service checker's kind, a kubelet that has to be restarted, and people's business left alone.
-const SETTINGS: &str = r#"
+pub const SETTINGS: &str = r#"
 heal:
   mode: act
   every: 1s
@@ -109,7 +109,7 @@ fn isolated(cluster: &KubeCluster, node: &str) -> [bool; 2] {
     ]
 }
 
-fn fails(cluster: &KubeCluster, node: &str, fails: bool) {
+pub fn fails(cluster: &KubeCluster, node: &str, fails: bool) {
     let code = if fails { "exit 1" } else { "exit 0" };
     let script = format!(
         "printf '#!/bin/sh\\n{code}\\n' >/usr/local/bin/service-check; chmod +x /usr/local/bin/service-check"
@@ -118,7 +118,7 @@ fn fails(cluster: &KubeCluster, node: &str, fails: bool) {
 }
 
 /// Three workers with an application, and programs on them that say that all is well.
-fn workers(cluster: KubeCluster) -> KubeCluster {
+pub fn workers(cluster: KubeCluster) -> KubeCluster {
     for node in ["node4", "node5", "node6"] {
         fails(&cluster, node, false);
     }

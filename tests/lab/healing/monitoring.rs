@@ -38,7 +38,7 @@ rules:
 "#;
 
 /// Programs in the lab's network, which end with the test.
-struct LabPrograms(Vec<Child>);
+pub struct LabPrograms(Vec<Child>);
 
 impl LabPrograms {
     fn start(&mut self, cluster: &KubeCluster, program: &str, words: &[&str]) {
@@ -60,16 +60,10 @@ impl Drop for LabPrograms {
     }
 }
 
-pub fn prometheus_and_alertmanager_speak_of_nodes(cluster: &KubeCluster) {
-    let lab = &cluster.0;
-    // What an exporter would show.
-    let show = |text: &str| lab.write("exporter/metrics", text);
-    show("maintenance 0\n");
-    lab.write("prometheus.yml", PROMETHEUS);
-    lab.write("alert.yml", ALERT);
-    lab.write("alertmanager.yml", ALERTMANAGER);
-    let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/monitoring/alerts.yml");
-    finish(lab.inside("promtool").args(["check", "rules", rules])).says(0, &["SUCCESS"]);
+/// Starts Prometheus on port 9090. It scrapes the file `exporter/metrics` of the lab's directory.
+pub fn start_prometheus(cluster: &KubeCluster) -> LabPrograms {
+    cluster.0.write("prometheus.yml", PROMETHEUS);
+    cluster.0.write("alert.yml", ALERT);
 
     let mut programs = LabPrograms(Vec::new());
     let exporter = [
@@ -91,6 +85,19 @@ pub fn prometheus_and_alertmanager_speak_of_nodes(cluster: &KubeCluster) {
             "--web.listen-address=127.0.0.1:9090",
         ],
     );
+    programs
+}
+
+pub fn prometheus_and_alertmanager_speak_of_nodes(cluster: &KubeCluster) {
+    let lab = &cluster.0;
+    // What an exporter would show.
+    let show = |text: &str| lab.write("exporter/metrics", text);
+    show("maintenance 0\n");
+    lab.write("alertmanager.yml", ALERTMANAGER);
+    let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/monitoring/alerts.yml");
+    finish(lab.inside("promtool").args(["check", "rules", rules])).says(0, &["SUCCESS"]);
+
+    let mut programs = start_prometheus(cluster);
     programs.start(
         cluster,
         "prometheus-alertmanager",

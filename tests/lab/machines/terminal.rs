@@ -11,6 +11,11 @@ const ROWS: usize = 40;
 impl TestLab {
     /// Answers every question with yes, or with its default. `stdout` is what the terminal and its scrollback show in the end, `stderr` all that was written.
     pub fn run_on_terminal(&self, words: &[&str]) -> FinishedCommand {
+        self.run_and_answer(words, || {})
+    }
+
+    /// Like [`Self::run_on_terminal`], but calls `before_yes` while a question waits.
+    pub fn run_and_answer(&self, words: &[&str], before_yes: impl Fn()) -> FinishedCommand {
         let (program, words) = (env!("CARGO_BIN_EXE_kopsrun"), words.join(" "));
         let line = format!(
             "stty cols {COLUMNS} rows {ROWS}; '{program}' {words} -i {}",
@@ -28,6 +33,7 @@ impl TestLab {
         for byte in std::io::BufReader::new(child.stdout.take().expect("a pipe")).bytes() {
             written.push(byte.expect("readable"));
             if written.ends_with(b"[y/n] ") {
+                before_yes();
                 keyboard.write_all(b"y\n").expect("typed");
             } else if written.ends_with(b"Choose [1]: ") {
                 keyboard.write_all(b"\n").expect("typed");

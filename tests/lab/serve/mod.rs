@@ -204,6 +204,10 @@ fn people_and_programs_see_the_cluster_and_work_on_it() {
     let one = first(&cluster, &tokens);
     a_task_that_is_resumed_is_a_new_run(&one);
     strange_requests_are_answered(&one);
+    cluster.until("the daemon has predicted the loss of nodes", || {
+        one.get("/metrics")
+            .contains(r#"kopsrun_loss_has_recovery_path{scope="host",name="node5"} 1"#)
+    });
 }
 
 #[test]

@@ -2,8 +2,11 @@
 
 use super::run;
 use crate::cluster_check::ClusterCheck;
+use crate::healing::{self, HealDaemon, monitoring};
+use crate::machines::finish;
 use crate::machines::kubernetes::{KubeCluster, ONE_PLANE};
 use serde_json::{Value, json};
+use std::fs::{self, File};
 use std::process::Child;
 use std::thread::sleep;
 use std::time::Duration;
@@ -15,6 +18,7 @@ const IMPATIENT_RULE: &str = "
 kopsrun_copy_rules:
   Longhorn:
     resource: volumes.longhorn.io
+    wanted: item.spec.numberOfReplicas
     timeout: 5
     copies: {resource: replicas.longhorn.io, node: item.spec.nodeID, healthy_when: item.spec.healthyAt != ''}
 ";
@@ -129,4 +133,109 @@ fn a_volume_that_rebuilds_holds_the_next_node() {
     lab.write("group_vars/all.yml", &format!("{IMPATIENT_RULE}{way_past}"));
     run(lab, &second).says(0, &[]);
     ClusterCheck::new(&cluster, cluster.control_planes(), &ONE_PLANE).assert_healthy("patches");
+}
+
+/// Returns true if the node has a pod of the test's Deployment.
+fn has_pods(cluster: &KubeCluster, node: &str) -> bool {
+    cluster.pods_on(node) > 0
+}
+
+fn prometheus_holds_a_drain(cluster: &KubeCluster) {
+    let lab = &cluster.0;
+    lab.write("exporter/metrics", "maintenance 1\n");
+    let _prometheus = monitoring::start_prometheus(cluster);
+    cluster.until("Prometheus has the metric", || {
+        let url = "http://127.0.0.1:9090/api/v1/query?query=maintenance";
+        let answer = finish(lab.inside("curl").args(["-sS", url]));
+        answer.stdout.contains("disks")
+    });
+
+    let log = lab.home().join("drain.log");
+    let line = "node drain node6 --yes --gate=http://127.0.0.1:9090 --gate-query=maintenance==1";
+    let mut command = lab.command(&line.split(' ').collect::<Vec<_>>());
+    let output = File::create(&log).expect("a log");
+    command
+        .stdout(output.try_clone().expect("a log"))
+        .stderr(output);
+    let mut drain = command.spawn().expect("it starts");
+    cluster.until("the drain waits", || {
+        fs::read_to_string(&log).is_ok_and(|text| text.contains("waiting for the gate"))
+    });
+    assert!(!cluster.cordoned("node6") && is_running(&mut drain));
+
+    lab.write("exporter/metrics", "maintenance 0\n");
+    assert!(drain.wait().expect("it ends").success());
+    assert!(cluster.cordoned("node6"));
+    run(lab, "node uncordon node6").says(0, &[]);
+}
+
+fn a_copy_that_fails_during_the_question_is_awaited(cluster: &KubeCluster) {
+    let fail_copy = || write_volume(cluster, Some("node5"), 0);
+    let ran = cluster
+        .0
+        .run_and_answer(&["node", "drain", "node4"], fail_copy);
+
+    ran.says(2, &["less safe"]);
+    assert!(!cluster.cordoned("node4"));
+}
+
+fn healing_spares_the_only_healthy_copy(cluster: &KubeCluster) {
+    write_volume(cluster, Some("node5"), 0);
+    assert!(has_pods(cluster, "node4"));
+    let daemon = HealDaemon::start(cluster, "copies", healing::SETTINGS);
+    healing::fails(cluster, "node4", true);
+    daemon.until_said("only node4 has a healthy copy");
+    assert!(has_pods(cluster, "node4"));
+
+    write_volume(cluster, None, 0);
+    cluster.until("node4 is drained", || !has_pods(cluster, "node4"));
+    healing::fails(cluster, "node4", false);
+    cluster.until("node4 is back", || !cluster.cordoned("node4"));
+    daemon.kill();
+}
+
+/// The second try has nothing to install, and must not report success all the same.
+fn a_second_try_waits_for_the_last_rebuild(cluster: &KubeCluster) {
+    let lab = &cluster.0;
+    lab.sh(
+        "node5",
+        concat!("kernel=false\n", include_str!("../patch/updates.sh")),
+    );
+    let line =
+        "patch --yes --soak=0 --reboot=always --without-backup --limit=node5 --packages=tool";
+    let mut patch = lab.start(&line.split(' ').collect::<Vec<_>>());
+    fail_during_drain(cluster, "node5");
+    assert_eq!(patch.wait().expect("it ends").code(), Some(2));
+
+    run(lab, line).says(2, &["all steps are done, but data are less safe"]);
+    write_volume(cluster, None, 0);
+    run(lab, line).says(0, &["nothing to install"]);
+}
+
+/// Each of the two removals would be allowed alone.
+fn apply_keeps_the_node_of_the_last_copy(cluster: &KubeCluster) {
+    let lab = &cluster.0;
+    lab.declare(&["node1"], &["node6"]);
+
+    run(lab, "apply --prune --max-prune=2 --yes --without-backup")
+        .says(2, &["default/pvc-1 has 1 of 2 copies"]);
+    let left = cluster.kubectl(&["get", "nodes", "-o=jsonpath={.items[*].metadata.name}"]);
+    assert_eq!(left, "node1 node5 node6");
+    assert!(!cluster.cordoned("node5"));
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn all_commands_pass_the_same_gate() {
+    let cluster = healing::workers(KubeCluster::with_one_plane("gate"));
+    define_resources(&cluster);
+    write_volume(&cluster, None, 0);
+    cluster.0.write("group_vars/all.yml", IMPATIENT_RULE);
+
+    run_case!(prometheus_holds_a_drain(&cluster));
+    run_case!(a_copy_that_fails_during_the_question_is_awaited(&cluster));
+    run_case!(healing_spares_the_only_healthy_copy(&cluster));
+    run_case!(a_second_try_waits_for_the_last_rebuild(&cluster));
+    ClusterCheck::new(&cluster, cluster.control_planes(), &ONE_PLANE).assert_healthy("the gates");
+    run_case!(apply_keeps_the_node_of_the_last_copy(&cluster));
 }
