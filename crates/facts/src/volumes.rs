@@ -208,7 +208,9 @@ pub fn list_host_paths<'a>(pods: &[&'a Pod]) -> Vec<(&'a str, LocalVolume)> {
     all.into_iter()
         .map(|(path, users)| {
             // A tenant chooses the path, which may be very long or have line breaks.
-            let name = format!("hostPath {:.100}", path.escape_debug().to_string());
+            let escaped = path.escape_debug().to_string();
+            let cut = escaped.chars().nth(100).map_or("", |_| "…");
+            let name = format!("hostPath {escaped:.100}{cut}");
             (path, describe_volume(&name, None, &users))
         })
         .collect()
