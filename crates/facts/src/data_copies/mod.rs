@@ -339,8 +339,10 @@ impl ApplicationData {
     /// Returns the sets that lack copies, and that can only be rebuilt from this node.
     pub fn list_rebuilt_from(&self, node: &str) -> Vec<&DataSet> {
         let needs_node = |set: &&DataSet| {
+            // A copy that has failed is no source, so its node may be repaired.
+            let left = set.find_remainder(|copy| copy.is_healthy && copy.is_on(node));
             let healthy = set.count_healthy();
-            healthy > 0 && set.wanted > Some(healthy) && set.find_running_beside(node).count == 0
+            healthy > 0 && set.wanted > Some(healthy) && left.count == 0
         };
         self.sets.values().filter(needs_node).collect()
     }

@@ -1,11 +1,10 @@
 //! Reads the data sets of all systems that have a rule. On a cluster without such a system, that
 //! is one request.
 
-use super::rules::{CopyRule, PODS, SystemSets, parse_rules};
+use super::rules::{CopyHomes, CopyRule, PODS, SystemSets, parse_rules};
 use super::{ApplicationData, DataSet, UnreadReason};
 use crate::api_resources::{ServedResource, encode_segment, list_group_resources};
 use crate::settings::{items, to_text};
-use crate::workloads::list_ready_nodes;
 use futures::future::join_all;
 use kopsrun_cluster::kube::{KubeClient, Node};
 use kopsrun_step_engine::OperationError;
@@ -179,12 +178,12 @@ impl SystemReader<'_> {
             return Ok(Vec::new());
         }
 
-        let ready = list_ready_nodes(self.nodes.get_or_try_init(|| kube.nodes()).await?);
+        let homes = CopyHomes::new(self.nodes.get_or_try_init(|| kube.nodes()).await?);
         let resource = &rule.copies.resource;
         let path = self.find_path(resource, &rule.copies.selector);
         let path = path.ok_or_else(|| OperationError::new(format!("{resource} is not served")))?;
         kube.for_each_object(&path, |one| {
-            sets.add_copy(&one.use_to_refuse_or_wait(), |name| ready.contains(name));
+            sets.add_copy(&one.use_to_refuse_or_wait(), &homes);
         })
         .await?;
 

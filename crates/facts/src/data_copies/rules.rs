@@ -3,17 +3,21 @@
 use super::{DataCopy, DataSet};
 use crate::api_resources::is_plain;
 use crate::classify_pods::is_mirror_pod;
-use crate::node::selector::HOSTNAME;
+use crate::node::{
+    self,
+    selector::{HOSTNAME, label_of},
+};
 use crate::settings::{items, parse_document, to_text};
 use crate::volumes::list_claims;
-use kopsrun_cluster::kube::{Pod, node_of, pod_is_ready};
+use crate::workloads::list_ready_nodes;
+use kopsrun_cluster::kube::{Node, Pod, node_of, pod_is_ready};
 use kopsrun_language::template::{Templar, TemplateSettings, VariableScope};
 use kopsrun_language::value::{TextOrigin, Value};
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::variables::KOPSRUN_COPY_RULES;
 use serde::Deserialize;
 use serde_json::Value as Json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 const BUILT_IN: &str = include_str!("rules.yml");
@@ -193,13 +197,40 @@ fn read_metadata(object: &Json, field: &str) -> String {
     text.unwrap_or_default().to_owned()
 }
 
-/// Returns the pod's node. A Pending pod has the node that it is pinned to, because the data of its
-/// predecessor are still there.
-fn find_home(pod: &Pod) -> Option<&str> {
-    node_of(pod).or_else(|| {
-        let selector = pod.spec.as_ref()?.node_selector.as_ref()?;
-        selector.get(HOSTNAME).map(String::as_str)
-    })
+/// The nodes on which copies may be.
+pub(super) struct CopyHomes<'a> {
+    ready: BTreeSet<&'a str>,
+    /// The names of the nodes, by their label `kubernetes.io/hostname`.
+    by_hostname: BTreeMap<&'a str, &'a str>,
+}
+
+impl<'a> CopyHomes<'a> {
+    pub(super) fn new(nodes: &'a [Node]) -> Self {
+        let mut by_hostname = BTreeMap::new();
+        for one in nodes {
+            // A kubelet can change its label, so the node that really has a name goes first.
+            let name = node::name(one);
+            by_hostname.insert(name, name);
+            if let Some(hostname) = label_of(one, HOSTNAME) {
+                by_hostname.entry(hostname).or_insert(name);
+            }
+        }
+        Self {
+            ready: list_ready_nodes(nodes),
+            by_hostname,
+        }
+    }
+
+    /// Returns the pod's node. A Pending pod has the node that it is pinned to, because the data of
+    /// its predecessor are still there.
+    fn find_node(&self, pod: &Pod) -> Option<String> {
+        let pinned = || {
+            let hostname = pod.spec.as_ref()?.node_selector.as_ref()?.get(HOSTNAME)?;
+            let name = self.by_hostname.get(hostname.as_str());
+            Some(name.copied().unwrap_or(hostname))
+        };
+        node_of(pod).or_else(pinned).map(str::to_owned)
+    }
 }
 
 impl<'a> SystemSets<'a> {
@@ -275,8 +306,8 @@ impl<'a> SystemSets<'a> {
         }
     }
 
-    /// Adds a copy to its set. `is_ready` says whether the node of that name is Ready.
-    pub(super) fn add_copy(&mut self, object: &Json, is_ready: impl Fn(&str) -> bool) {
+    /// Adds a copy to its set.
+    pub(super) fn add_copy(&mut self, object: &Json, homes: &CopyHomes<'_>) {
         let source = &self.rule.copies;
         let templar = ObjectTemplar::new(object, &self.settings);
         let mut copy = DataCopy {
@@ -286,7 +317,10 @@ impl<'a> SystemSets<'a> {
             ..DataCopy::default()
         };
         for (role, condition) in &source.roles {
-            if templar.check_condition(condition) == Ok(true) {
+            // A member with an unknown role may be the last of it, and stands for no other.
+            let has_role = templar.check_condition(condition);
+            copy.is_healthy &= has_role.is_ok();
+            if has_role != Ok(false) {
                 copy.roles.insert(role.clone());
             }
         }
@@ -297,12 +331,15 @@ impl<'a> SystemSets<'a> {
             if is_mirror_pod(&pod) {
                 return;
             }
-            copy.node = copy.node.or_else(|| find_home(&pod).map(str::to_owned));
+            copy.node = copy.node.or_else(|| homes.find_node(&pod));
             copy.is_healthy &= pod_is_ready(&pod);
             copy.claims = list_claims(&pod).collect();
         }
         // An object on a failed node may be reported as healthy for minutes.
-        copy.is_healthy &= copy.node.as_deref().is_some_and(is_ready);
+        copy.is_healthy &= copy
+            .node
+            .as_deref()
+            .is_some_and(|name| homes.ready.contains(name));
 
         let owner = templar.evaluate_text(source.owner.as_ref());
         if owner.is_none() && source.owner.is_some() {

@@ -77,10 +77,10 @@ Strimzi:
     roles:
       # Before KRaft, each Kafka pod was a broker, and had no label that says so.
       broker:
-        - item.metadata.labels['strimzi.io/component-type'] == 'kafka'
+        - item.metadata.labels['strimzi.io/component-type'] | default('') == 'kafka'
         - item.metadata.labels['strimzi.io/broker-role'] | default('true') == 'true'
       controller: item.metadata.labels['strimzi.io/controller-role'] | default('') == 'true'
-      ZooKeeper: item.metadata.labels['strimzi.io/component-type'] == 'zookeeper'
+      ZooKeeper: item.metadata.labels['strimzi.io/component-type'] | default('') == 'zookeeper'
 
 Elasticsearch:
   resource: elasticsearches.elasticsearch.k8s.elastic.co
@@ -98,7 +98,7 @@ Elasticsearch:
     selector: elasticsearch.k8s.elastic.co/cluster-name
     owner: item.metadata.labels['elasticsearch.k8s.elastic.co/cluster-name']
     roles:
-      master: item.metadata.labels['elasticsearch.k8s.elastic.co/node-master'] == 'true'
+      master: item.metadata.labels['elasticsearch.k8s.elastic.co/node-master'] | default('') == 'true'
       # Each tier has a label of its own, such as node-data_hot.
       data pod: >-
         item.metadata.labels | dict2items | selectattr('key', 'match', 'elasticsearch.k8s.elastic.co/node-data')

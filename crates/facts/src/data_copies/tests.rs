@@ -1,11 +1,12 @@
 //! The objects here are stand-ins: they have the fields of each system's API types that a rule reads.
 
-use super::rules::{SystemSets, parse_rules};
+use super::rules::{CopyHomes, SystemSets, parse_rules};
 use super::*;
-use crate::test_objects::make_pod;
+use crate::node::selector::HOSTNAME;
+use crate::test_objects::{make_node, make_pod};
 use serde_json::{Value as Json, json};
 
-/// Judges the objects by the built-in rule of `system`. Only the node `dead` is not Ready.
+/// Judges the objects by the built-in rule of `system`. The node `dead` is not Ready.
 fn judge_objects(system: &str, object: Json, copies: &[Json], engines: &[Json]) -> ApplicationData {
     let rules = parse_rules(&[]).expect("the built-in rules");
     let rule = &rules[system];
@@ -14,8 +15,14 @@ fn judge_objects(system: &str, object: Json, copies: &[Json], engines: &[Json]) 
     object["metadata"] = json!({ "namespace": "default", "name": "db" });
     sets.add_set(&object);
 
+    let nodes = ["a", "b", "c", "d", "x"].map(|name| {
+        let mut node = make_node(name, json!({}));
+        let hostname = (HOSTNAME.to_owned(), format!("{name}.example"));
+        node.metadata.labels = Some([hostname].into());
+        node
+    });
     for copy in copies {
-        sets.add_copy(copy, |node| node != "dead");
+        sets.add_copy(copy, &CopyHomes::new(&nodes));
     }
     for engine in engines {
         sets.add_progress(engine, rule.progress.as_ref().expect("a source"));
@@ -264,10 +271,21 @@ fn a_member_of_another_role_is_no_survivor() {
 }
 
 #[test]
+fn the_node_of_a_failed_member_may_be_repaired() {
+    let mut pods = make_members("elasticsearch.k8s.elastic.co/cluster-name", &["dead", "b"]);
+    pods[0]["metadata"]["labels"]["elasticsearch.k8s.elastic.co/node-master"] = json!("true");
+    let cluster = json!({ "spec": { "nodeSets": [{ "count": 2 }] } });
+
+    let data = judge_objects("Elasticsearch", cluster, &pods, &[]);
+
+    assert!(data.list_rebuilt_from("dead").is_empty());
+    assert_eq!(data.list_rebuilt_from("b").len(), 1);
+}
+
+#[test]
 fn a_drained_node_still_has_the_data_of_its_pinned_pod() {
     let mut pods = make_members("app", &["a", "b"]);
-    pods[0]["spec"] =
-        json!({ "containers": [], "nodeSelector": { "kubernetes.io/hostname": "a" } });
+    pods[0]["spec"] = json!({ "containers": [], "nodeSelector": { HOSTNAME: "a.example" } });
     pods[0]["status"] = json!({ "phase": "Pending" });
     let ceph =
         json!({ "health": "HEALTH_WARN", "details": { "PG_DEGRADED": {} }, "lastChecked": "noon" });

@@ -170,6 +170,7 @@ fn make_database_worker(is_other_healthy: bool) -> RemoveFacts {
         node: Some(node.to_owned()),
         is_healthy,
         claims: vec![format!("shop/db-{node}")],
+        ..DataCopy::default()
     };
     let set = DataSet {
         name: "shop/db".to_owned(),
