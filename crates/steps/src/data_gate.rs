@@ -35,7 +35,8 @@ struct CopyBaseline {
     /// The time at which the first attempt began.
     since: Timestamp,
     data: ApplicationData,
-    /// The keys of the sets with a copy on a node that has passed the gate.
+    /// The keys of the sets with a copy on a node that has passed the gate, until the run has seen
+    /// the end of their rebuilds.
     touched: BTreeSet<String>,
     /// The keys of the sets that lose a copy according to the plan.
     reduced: BTreeSet<String>,
@@ -224,6 +225,7 @@ impl RebuildWatch<'_> {
     }
 
     /// Records the sets whose nodes go out of service now, so that the run waits for them at its end.
+    /// After that last wait it forgets them.
     fn note_touched(
         &mut self,
         cx: &RunContext,
@@ -234,6 +236,9 @@ impl RebuildWatch<'_> {
             if self.awaited.includes(key, set, &self.baseline) {
                 self.baseline.touched.insert(key.clone());
             }
+        }
+        if matches!(self.awaited, AwaitedData::Touched) {
+            self.baseline.touched.clear();
         }
         if self.baseline.touched.len() == known {
             return Ok(());
@@ -262,12 +267,22 @@ fn advise_ignoring(names: &[&str]) -> String {
     )
 }
 
-fn add_way_past(failure: OperationError, holdups: &[GateHoldup]) -> OperationError {
+fn add_way_past(
+    failure: OperationError,
+    awaited: AwaitedData<'_>,
+    holdups: &[GateHoldup],
+) -> OperationError {
     let names: Vec<_> = holdups
         .iter()
         .filter_map(|one| one.name.as_deref())
         .collect();
-    let failure = failure.hint("run the same command again to wait longer");
+    // After the last step, the same command might replace a node once more.
+    let failure = failure.hint(match awaited {
+        AwaitedData::Touched => {
+            "take no other node out of service until these data are healthy again"
+        }
+        _ => "run the same command again to wait longer",
+    });
     if names.is_empty() {
         return failure;
     }
@@ -323,13 +338,13 @@ pub async fn wait_for_copies(
                 "data are less safe than at the start, with no progress for {}: {reasons}",
                 format_duration(idle.as_secs_f64())
             ));
-            return Err(add_way_past(failure, &holdups));
+            return Err(add_way_past(failure, awaited, &holdups));
         }
 
         // A reading may list many objects, so leave the API server as much time for others.
         let pause = PAUSE.max(wait.duration().saturating_sub(began));
         let paused = wait.pause(pause, &reasons).await;
-        paused.map_err(|stop| add_way_past(stop, &holdups))?;
+        paused.map_err(|stop| add_way_past(stop, awaited, &holdups))?;
     }
 }
 
