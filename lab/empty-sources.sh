@@ -2,6 +2,7 @@
 
 EMPTY_PODS=10.244.0.0/16
 FLANNEL=v0.27.4
+CRICTL=v1.34.0
 
 # Sets EMPTY_VERSIONS, of which a cluster begins with the first, and EMPTY_ETCD. Without a version: as this lab has it, or conda-forge's.
 choose_sources() { # version
@@ -10,28 +11,36 @@ choose_sources() { # version
   [ "${1:-$own}" = "${own:-$1}" ] || die "the empty machines of lab $LAB have $own; for $1: lab down first"
   case ${1:-$own} in
     "" | v1.34.3) EMPTY_VERSIONS=v1.34.3 ;;
+    v1.20.3) EMPTY_VERSIONS="v1.20.3 v1.21.2 v1.22.4 v1.23.6 v1.24.3 v1.25.3" ;;
+    v1.23.6) EMPTY_VERSIONS=v1.23.6 ;;
+    v1.29.4) EMPTY_VERSIONS="v1.29.4 v1.30.3 v1.31.4 v1.32.3 v1.33.4 v1.34.3" ;;
     v1.33.4) EMPTY_VERSIONS="v1.33.4 v1.34.3" ;;
     v1.35.11) EMPTY_VERSIONS="v1.35.11 v1.36.7" ;;
-    *) die "empty machines begin with v1.33.4, v1.34.3 or v1.35.11; not '$1'" ;;
+    *) die "empty machines begin with v1.20.3, v1.23.6, v1.29.4, v1.33.4, v1.34.3 or v1.35.11; not '$1'" ;;
   esac
   EMPTY_ETCD=$(etcd_beside "${EMPTY_VERSIONS%% *}")
 }
 
 has_built_sources() { is_built "${EMPTY_VERSIONS%% *}"; }
 
+has_old_sources() { is_old "${EMPTY_VERSIONS%% *}"; }
+
 fetch_sources_once() {
-  local version
   fetch_etcd_once "$EMPTY_ETCD"
   [ ! -d "$(sources_store)" ] || return 0
   [ -x /usr/bin/gpg-agent ] && [ -x /usr/sbin/iptables ] || install_packages gpg gpg-agent iptables
   fetch_kubernetes_once
+  each fetch_programs_once $EMPTY_VERSIONS
+  ! has_old_sources || build_once crictl $CRICTL
   if has_built_sources; then
-    for version in $EMPTY_VERSIONS; do build_once kubernetes "$version"; done
     build_once coredns $NEW_COREDNS
     build_once flannel $FLANNEL
   fi
   locked "$BUILT/sources.lock" make_sources "$(sources_store)"
 }
+
+# kubeadm needs it before 1.31.
+build_crictl() { go get -tool "sigs.k8s.io/cri-tools/cmd/crictl@$1" && go_build "" tool; }
 
 # One of its backends is written in C.
 build_flannel() {
@@ -45,7 +54,7 @@ make_sources() { # directory
   rm -rf "$1.new"
   mkdir -p "$1.new"
   own_apt "$(image_suite)" "$1.new/apt" deb
-  unpack_debs "$1.new/debian" busybox-static nginx libnginx-mod-stream docker-registry tinyproxy-bin >&2
+  unpack_debs "$1.new/debian" busybox-static nginx libnginx-mod-stream docker-registry tinyproxy-bin conntrack >&2
   cp "$1.new/debian/bin/busybox" "$1.new"/debian/usr/bin/{docker-registry,tinyproxy} "$1.new/"
   install -d -m 700 "$1.new/gpg"
   gpg --homedir "$1.new/gpg" --batch --quiet --passphrase '' --quick-generate-key lab rsa3072 sign never 9>&-
@@ -59,29 +68,48 @@ make_sources() { # directory
 
 # --- packages, with the names, paths and units of https://github.com/kubernetes/release/tree/master/cmd/krel/templates/latest
 
+# Before pkgs.k8s.io there was one repository for all versions. It has been shut down: the lab's stands for a mirror of it.
+is_of_legacy_repository() { (($(minor_of "$1") < 28)); } # version
+
+repository_path() { if is_of_legacy_repository "$1"; then echo apt.kubernetes.io/kubernetes/xenial/deb; else echo "core:/stable:/${1%.*}/deb"; fi; } # version
+
+package_version() { if is_of_legacy_repository "$1"; then echo "${1#v}-00"; else echo "${1#v}-1.1"; fi; } # version
+
 make_repository() { # directory, version
-  local repository="$1/packages/core:/stable:/${2%.*}/deb" root=$1/package part
+  local repository root=$1/package part units=usr/lib/systemd/system drop_ins=usr/lib/systemd/system
+  repository=$1/packages/$(repository_path "$2")
+  ! is_of_legacy_repository "$2" || units=lib/systemd/system drop_ins=etc/systemd/system
   mkdir -p "$repository"
   for part in kubeadm kubelet kubectl; do
     install -D -m 755 "$(kubernetes_programs "$2")/$part" "$root/usr/bin/$part"
     case $part in
-      kubelet) kubelet_unit | install -D -m 644 /dev/stdin "$root/usr/lib/systemd/system/kubelet.service"; install -d "$root/etc/kubernetes/manifests" ;;
-      kubeadm) kubeadm_drop_in | install -D -m 644 /dev/stdin "$root/usr/lib/systemd/system/kubelet.service.d/10-kubeadm.conf" ;;
+      kubelet) kubelet_unit | install -D -m 644 /dev/stdin "$root/$units/kubelet.service"; install -d "$root/etc/kubernetes/manifests" ;;
+      kubeadm) kubeadm_drop_in | install -D -m 644 /dev/stdin "$root/$drop_ins/kubelet.service.d/10-kubeadm.conf" ;;
     esac
-    make_package "$root" "$repository" "$part" "${2#v}-1.1"
+    make_package "$root" "$repository" "$part" "$(package_version "$2")"
   done
-  install -D -m 755 -t "$root/opt/cni/bin" "$(image_dir)"/usr/lib/cni/{loopback,ptp,bridge,host-local,portmap}
-  make_package "$root" "$repository" kubernetes-cni 1.1.1-1.1
+  grep -q kubernetes-cni_ "$repository/Packages" || make_tool_packages "$root" "$repository"
   printf 'Date: %s\nSHA256:\n %s %s Packages\n' "$(LC_ALL=C date -Ru)" "$(sha256sum <"$repository/Packages" | cut -d' ' -f1)" \
     "$(stat -c %s "$repository/Packages")" | gpg --homedir "$1/gpg" --clearsign >"$repository/InRelease" 9>&-
   gpg --homedir "$1/gpg" --armor --export >"$repository/Release.key" 9>&-
+}
+
+make_tool_packages() { # a directory for their files, repository
+  install -D -m 755 -t "$1/opt/cni/bin" "$(image_dir)"/usr/lib/cni/{loopback,ptp,bridge,host-local,portmap}
+  make_package "$1" "$2" kubernetes-cni 1.1.1-1.1
+  has_old_sources || return 0
+  install -D -m 755 -t "$1/usr/bin" "$BUILT/crictl-$CRICTL/crictl"
+  make_package "$1" "$2" cri-tools "${CRICTL#v}-1.1"
 }
 
 make_package() { # its files, repository, name, version
   local file=$3_$4_amd64.deb
   mkdir -p "$1/DEBIAN"
   printf 'Package: %s\nVersion: %s\nArchitecture: amd64\nMaintainer: lab\nDescription: Kubernetes\n' "$3" "$4" >"$1/DEBIAN/control"
-  [ "$3" != kubelet ] || echo 'Depends: iptables, kubernetes-cni, mount, util-linux, libc6' >>"$1/DEBIAN/control"
+  case $3 in
+    kubelet) echo "Depends: iptables, kubernetes-cni, mount, util-linux, libc6$(! has_old_sources || echo ', conntrack, ethtool, socat')" ;;
+    kubeadm) ! has_old_sources || echo 'Depends: cri-tools' ;;
+  esac >>"$1/DEBIAN/control"
   dpkg-deb --root-owner-group -Znone --build "$1" "$2/$file" >/dev/null
   { cat "$1/DEBIAN/control"; printf 'Filename: ./%s\nSize: %s\nSHA256: %s\n\n' "$file" "$(stat -c %s "$2/$file")" \
     "$(openssl sha256 -r "$2/$file" | cut -d' ' -f1)"; } >>"$2/Packages"
@@ -125,8 +153,16 @@ registry_settings() { # directory, address
   printf 'version: 0.1\nlog: {level: error, accesslog: {disabled: true}}\nstorage: {filesystem: {rootdirectory: %s}}\nhttp: {addr: "%s"}\n' "$1/registry" "$2"
 }
 
+# The names of an image, as each kubeadm asks for it. The registry is the same under all its names.
+list_images() { # a part of the name
+  local version
+  for version in $EMPTY_VERSIONS; do
+    "$(kubernetes_programs "$version")/kubeadm" config images list --kubernetes-version "$version" | grep "/$1"
+  done | sort -u | xargs
+}
+
 fill_registry() { # directory
-  local debian=$1/debian version name at=127.0.0.1:15000
+  local debian=$1/debian version name filter=(/usr/sbin/nft) at=127.0.0.1:15000
   local ctr=("$(image_dir)/usr/bin/ctr" --address "$1/importer.sock" --namespace k8s.io images)
   registry_settings "$1" $at >"$1/importer.yml"
   "$1/docker-registry" serve "$1/importer.yml" &
@@ -134,14 +170,12 @@ fill_registry() { # directory
   trap "kill $!" EXIT
   # kubeadm's check before an upgrade runs `pause -v`.
   image_of "$1" '["/usr/local/bin/busybox", "sh", "-c", "[ $0 != -v ] || exit 0; trap exit TERM; while :; do sleep 9999 & wait; done"]' \
-    "$(echo registry.k8s.io/pause:3.10{,.1,.2}) docker.io/lab/idle:1" "$debian/bin/busybox"
+    "$(list_images pause) $(echo registry.k8s.io/pause:3.10{,.1,.2}) docker.io/lab/idle:1" "$debian/bin/busybox"
   # The published image has the module built in.
   image_of "$1" '["nginx", "-g", "daemon off; load_module /usr/lib/nginx/modules/ngx_stream_module.so;"]' docker.io/library/nginx:1 "$debian/usr/sbin/nginx"
   image_of "$1" '[]' "registry.k8s.io/etcd:$(etcd_tag "$EMPTY_ETCD")" "$STORE/etcd/$EMPTY_ETCD"/etcd*
   # A stand-in: the one CoreDNS that can be had, under the names that each kubeadm asks for. kubeadm upgrades none that is newer than itself.
-  name=$(for version in $EMPTY_VERSIONS; do
-    "$(kubernetes_programs "$version")/kubeadm" config images list --kubernetes-version "$version" | grep /coredns
-  done | xargs)
+  name=$(list_images coredns)
   if has_built_sources; then
     GARBAGE=100 image_of "$1" '["coredns"]' "$name" "$BUILT/coredns-$NEW_COREDNS/coredns"
     GARBAGE=100 image_of "$1" '[]' "docker.io/flannel/flannel:$FLANNEL" "$BUILT/flannel-$FLANNEL"/* "$debian/bin/busybox" /usr/sbin/{nft,ip{,6}tables}
@@ -152,9 +186,10 @@ fill_registry() { # directory
       "$debian/coredns/bin/coredns" "$debian/bin/busybox"
     GARBAGE=100 image_of "$1" '[]' docker.io/lab/routes:1 "$(kubernetes_programs "${EMPTY_VERSIONS%% *}")/kubectl" "$debian/bin/busybox"
   fi
+  ! has_old_sources || filter=(/usr/sbin/ip{,6}tables{,-save,-restore} "$debian/usr/sbin/conntrack")
   for version in $EMPTY_VERSIONS; do
     plane_images "$1" "$version" "$(kubernetes_programs "$version")"
-    image_of "$1" '[]' "registry.k8s.io/kube-proxy:$version" "$(kubernetes_programs "$version")/kube-proxy" /usr/sbin/nft
+    image_of "$1" '[]' "registry.k8s.io/kube-proxy:$version" "${filter[@]}" "$(kubernetes_programs "$version")/kube-proxy"
   done
   for name in $("${ctr[@]}" list -q | grep /); do "${ctr[@]}" push --plain-http "$at/${name#*/}" "$name" >/dev/null || exit 1; done
 }
@@ -206,7 +241,7 @@ spec:
             if [ "$address" != "$OWN" ]; then
               busybox ip route replace "$range" via "$address"
             elif [ ! -e /etc/cni/net.d/10-routes.conflist ]; then
-              printf '{"cniVersion": "1.0.0", "name": "routes", "plugins": [{"type": "ptp", "ipam": {"type": "host-local", "subnet": "%s",
+              printf '{"cniVersion": "0.3.1", "name": "routes", "plugins": [{"type": "ptp", "ipam": {"type": "host-local", "subnet": "%s",
                 "routes": [{"dst": "0.0.0.0/0"}]}}]}' "$range" >/etc/cni/net.d/10-routes.conflist
             fi
           done &

@@ -93,6 +93,9 @@ serve_sources() {
   in_background "$store/busybox" httpd -f -p "$NET.1:$REPOSITORY_PORT" -h "$store/packages"
   [ -e "$STATE/packages" ] || return 0
   in_background socat "OPENSSL-LISTEN:$REPOSITORY_TLS_PORT,bind=$NET.1,fork,reuseaddr,verify=0,cert=$(repository_certificate)" "TCP:$NET.1:$REPOSITORY_PORT"
+  has_dockershim || return 0
+  ip -n "$NETNS" addr replace "$QUAY/24" dev br0
+  in_background socat "TCP-LISTEN:80,bind=$QUAY,fork,reuseaddr" "TCP:$NET.1:$REGISTRY_PORT"
 }
 
 # Prints the path of a file with the certificate and the key of the repository's TLS port.
@@ -115,6 +118,7 @@ trust_repository() { # host
   root=$(host_dir "$1")/root
   openssl x509 -in "$(repository_certificate)" | tee -a "$root/etc/ssl/certs/ca-certificates.crt" >"$root/usr/share/ca-certificates/lab.crt"
   echo lab.crt >>"$root/etc/ca-certificates.conf"
+  ! has_dockershim || seed_for_docker "$1"
 }
 
 # proxy HOST...: these hosts reach no mirror, repository or registry but through a proxy. It wants a password, and as a company's proxy it
@@ -149,7 +153,7 @@ in_background() {
 # Those of labs that were removed, however that happened: their network is gone.
 stop_orphaned_sources() {
   local pid
-  for pid in $(pgrep -f "^$BUILT/sources-[0-9a-f]+/(docker-registry|busybox|tinyproxy) |^socat OPENSSL-LISTEN:$REPOSITORY_TLS_PORT,bind=$NET.1," || true); do
+  for pid in $(pgrep -f "^$BUILT/sources-[0-9a-f]+/(docker-registry|busybox|tinyproxy) |^socat OPENSSL-LISTEN:$REPOSITORY_TLS_PORT,bind=$NET.1,|^socat TCP-LISTEN:80,bind=$QUAY," || true); do
     [ -n "$(ip netns identify "$pid" 2>/dev/null)" ] || kill "$pid" 2>/dev/null || true
   done
 }

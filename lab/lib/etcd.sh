@@ -71,8 +71,8 @@ etcdctl() {
 # --- programs
 
 fetch_etcd_once() {
-  [[ $1 =~ ^3([4-7]|\.[5-9]\.[0-9]+)$ ]] || die "versions of etcd are 34, 35, 36, 37, or a release like 3.5.37"
-  [[ $1 == 3[45] ]] || need_go "etcd $1"
+  [[ $1 =~ ^3([4-7]|\.4\.13|\.[5-9]\.[0-9]+)$ ]] || die "versions of etcd are 34, 35, 36, 37, 3.4.13, or a later release like 3.5.37"
+  [[ $1 == 3[45] || $1 == 3.4.13 ]] || need_go "etcd $1"
   [ -x "$STORE/etcd/$1/etcd" ] || locked "$STORE/etcd.lock" fetch_etcd "$1"
 }
 
@@ -80,6 +80,8 @@ fetch_etcd() {
   local dir=$STORE/etcd/$1 suite=trixie
   [ ! -x "$dir/etcd" ] || return 0
   case $1 in
+    # The release of kubeadm 1.19 to 1.21.
+    3.4.13) conda_install "$dir.package" "etcd=$1"; keep_etcd "$dir.package/bin" "$dir"; rm -r "$dir.package"; return ;;
     36) build_etcd 3.6.17 "$dir"; return ;;
     37) build_etcd 3.7.4 "$dir"; return ;;
     # Stand-ins: Go's proxies don't all have etcdctl and etcdutl of this release, so they are those of 3.5.37. The server is its own.

@@ -48,38 +48,56 @@ ignored_preflight() {
     # Debian's etcd 3.5 is older than kubeadm wants it.
     [ ! -e "$STATE/kubespray" ] || echo ExternalEtcdVersion
     # Hosts have no /boot with the kernel's configuration, and from 1.35 on kubeadm refuses cgroups of version 1.
-    if [ ! -e /proc/config.gz ] || is_built "$(kubernetes_version)"; then echo SystemVerification; fi
+    # An old one knows no kernel of today.
+    if [ ! -e /proc/config.gz ] || is_built "$(first_version)" || is_old "$(first_version)"; then echo SystemVerification; fi
     [ "$(nproc)" -ge 2 ] || echo NumCPU
   } | paste -sd,
 }
 
+# The version with which this lab's cluster was made.
+first_version() { cat "$STATE/sources" 2>/dev/null || kubernetes_version; }
+
+is_before() { (($(minor_of "$(first_version)") < $1)); } # minor version
+
+kubeadm_api() { echo "kubeadm.k8s.io/v1beta$(if is_before 22; then echo 2; elif is_before 31; then echo 3; else echo 4; fi)"; }
+
+# Flags as this kubeadm's configuration has them: a list, and before 1.31 a mapping.
+kubeadm_flags() { # NAME=VALUE...
+  local flag format='{name: %s, value: "%s"}' brackets='[]' all
+  ! is_before 31 || format='%s: "%s"' brackets='{}'
+  # shellcheck disable=SC2059
+  all=$(for flag; do printf "$format, " "${flag%%=*}" "${flag#*=}"; done)
+  echo "${brackets:0:1}${all%, }${brackets:1}"
+}
+
 kubeadm_first() { # host, token, key of the certificates
-  local at keys=RSA-2048 server= member=
+  local at keys=RSA-2048 server=(enable-priority-and-fairness=false) member=()
   at=$(address "$1")
+  ! has_pod_security_policy || server+=("enable-admission-plugins=NodeRestriction,PodSecurityPolicy")
   # For tests that try something else: cheap keys, the pace of the other layout, and an API server that ends without waiting for watchers.
   if [ "${LAB_ETCD:-}" = quick ]; then
     keys=ECDSA-P256
-    server=', {name: shutdown-send-retry-after, value: "true"}'
-    member=', extraArgs: [{name: election-timeout, value: "2000"}, {name: heartbeat-interval, value: "400"}]'
+    is_before 23 || server+=(shutdown-send-retry-after=true)
+    member=(election-timeout=2000 heartbeat-interval=400)
   fi
   cat <<TEXT
-apiVersion: kubeadm.k8s.io/v1beta4
+apiVersion: $(kubeadm_api)
 kind: InitConfiguration
 bootstrapTokens: [{token: $2}]
 certificateKey: $3
 localAPIEndpoint: {advertiseAddress: $at}
 $(kubeadm_registration "$1")
 ---
-apiVersion: kubeadm.k8s.io/v1beta4
+apiVersion: $(kubeadm_api)
 kind: ClusterConfiguration
-kubernetesVersion: $(kubernetes_version)
+kubernetesVersion: $(first_version)
 controlPlaneEndpoint: $at:6443
 networking: {serviceSubnet: 10.233.0.0/18}
-encryptionAlgorithm: $keys
-apiServer: {extraArgs: [{name: enable-priority-and-fairness, value: "false"}$server]}
-etcd: {local: {imageTag: $(etcd_tag "$(cat "$STATE/etcd-version")")$member}}
+$(is_before 31 || echo "encryptionAlgorithm: $keys")
+apiServer: {extraArgs: $(kubeadm_flags "${server[@]}")}
+etcd: {local: {$(is_before 22 || echo "imageTag: $(etcd_tag "$(cat "$STATE/etcd-version")"), ")extraArgs: $(kubeadm_flags "${member[@]}")}}
 dns: {imageTag: $(coredns_tag)}
-controllerManager: {extraArgs: [{name: node-monitor-period, value: 2s}, {name: node-monitor-grace-period, value: 24s}]}
+controllerManager: {extraArgs: $(kubeadm_flags node-monitor-period=2s node-monitor-grace-period=24s)}
 ---
 $(kubelet_settings)
 nodeStatusUpdateFrequency: 2s
@@ -100,7 +118,7 @@ proxy_settings() { # range of the pods
 ---
 apiVersion: kubeproxy.config.k8s.io/v1alpha1
 kind: KubeProxyConfiguration
-mode: nftables
+mode: $(if is_before 33; then echo iptables; else echo nftables; fi)
 clusterCIDR: $1
 conntrack: {maxPerCore: 0, tcpEstablishedTimeout: 0s, tcpCloseWaitTimeout: 0s}
 TEXT
@@ -108,7 +126,7 @@ TEXT
 
 kubeadm_other() { # host, first host, token, key of the certificates
   cat <<TEXT
-apiVersion: kubeadm.k8s.io/v1beta4
+apiVersion: $(kubeadm_api)
 kind: JoinConfiguration
 discovery: {bootstrapToken: {apiServerEndpoint: "$(address "$2"):6443", token: $3, unsafeSkipCAVerification: true}}
 $(kubeadm_registration "$1")
@@ -118,5 +136,8 @@ TEXT
 }
 
 kubeadm_registration() {
-  echo "nodeRegistration: {name: $1, criSocket: unix:///run/containerd/containerd.sock, kubeletExtraArgs: [{name: node-ip, value: $(address "$1")}]}"
+  local socket=unix:///run/containerd/containerd.sock
+  ! is_before 24 || socket=${socket#unix://}
+  ! has_dockershim || socket=/var/run/dockershim.sock
+  echo "nodeRegistration: {name: $1, criSocket: $socket, kubeletExtraArgs: $(kubeadm_flags "node-ip=$(address "$1")")}"
 }

@@ -7,7 +7,7 @@ NEW_COREDNS=v1.15.0
 # Those of kubeadm's Corefile. The others bring the libraries of all clouds.
 COREDNS_PLUGINS="errors health ready kubernetes metrics forward cache loop reload loadbalance"
 
-is_built() { [[ " $KUBERNETES_VERSIONS " != *" $1 "* ]]; } # version of Kubernetes
+is_built() { [[ " $KUBERNETES_VERSIONS $OLD_VERSIONS " != *" $1 "* ]]; } # version of Kubernetes
 
 # build_once NAME VERSION: the programs that `build_NAME VERSION` leaves in bin/ of an empty module are in $BUILT/NAME-VERSION.
 build_once() {
@@ -58,7 +58,7 @@ build_coredns() {
 # --- what a cluster of a built version has
 
 # The etcd of the lab that goes with a version of Kubernetes.
-etcd_beside() { if is_built "$1"; then echo 36; else echo 35; fi; }
+etcd_beside() { if is_built "$1"; then echo 36; elif (($(minor_of "$1") < 22)); then echo 3.4.13; else echo 35; fi; }
 
 coredns_tag() { if is_built "$(kubernetes_version)"; then echo $NEW_COREDNS; else echo v$COREDNS_VERSION; fi; }
 

@@ -3,6 +3,8 @@
 
 # What new clusters run, and what they are upgraded from.
 KUBERNETES_VERSIONS="v1.34.3 v1.33.4"
+# conda-forge's others, each fetched when a lab first asks for it. It has no 1.26 to 1.28.
+OLD_VERSIONS="v1.20.3 v1.21.2 v1.22.4 v1.23.6 v1.24.3 v1.25.3 v1.29.4 v1.30.3 v1.31.4 v1.32.3"
 HELM_VERSION=3.19.0
 # The newest that conda-forge has.
 COREDNS_VERSION=1.8.4
@@ -26,6 +28,7 @@ kubernetes_version() {
 # From now on all machines have images too, as from a template.
 choose_version() { # version
   need_version "$1"
+  ! is_old "$1" || die "only the layout packages has Kubernetes $1: lab clone packages-$1 HOST..."
   fetch_kubernetes_once
   echo "$1" >"$STATE/kubernetes"
   ! is_built "$1" || build_cluster_once
@@ -34,16 +37,41 @@ choose_version() { # version
 
 need_version() {
   ! is_built "$1" || [[ $1 =~ ^v1\.(3[5-9]|[4-9][0-9])\.[0-9]+$ ]] ||
-    die "there are Kubernetes $KUBERNETES_VERSIONS, and releases from v1.35.0 on; not '$1'"
+    die "there are Kubernetes $OLD_VERSIONS $KUBERNETES_VERSIONS, and releases from v1.35.0 on; not '$1'"
 }
+
+is_old() { [[ " $OLD_VERSIONS " == *" $1 "* ]]; } # version
+
+minor_of() { local rest=${1#v1.}; echo "${rest%%.*}"; } # version
 
 fetch_programs_once() { # version
   need_version "$1"
-  if is_built "$1"; then build_once kubernetes "$1"; else fetch_kubernetes_once; fi
+  if is_built "$1"; then
+    build_once kubernetes "$1"
+  elif is_old "$1"; then
+    [ -d "$(kubernetes_programs "$1")" ] || locked "$BUILT/kubernetes-$1.lock" fetch_old_programs "$1" "$(kubernetes_programs "$1")"
+  else
+    fetch_kubernetes_once
+  fi
+}
+
+fetch_old_programs() { # version, directory
+  [ ! -d "$2" ] || return 0
+  echo "lab: fetching Kubernetes $1 (once)" >&2
+  fetch_programs "$1" "$2.new"
+  mv "$2.new" "$2"
+}
+
+fetch_programs() { # version, directory
+  local program
+  conda_install "$2.package" kubernetes-{server,node,client}="${1#v}"
+  mkdir -p "$2"
+  for program in $PLANE_PROGRAMS kube-proxy kubelet kubeadm kubectl; do install -m 755 "$2.package/bin/$program" "$2/"; done
+  rm -r "$2.package"
 }
 
 kubernetes_programs() { # version
-  if is_built "$1"; then echo "$BUILT/kubernetes-$1"; else echo "$(kubernetes_store)/$1"; fi
+  if is_built "$1" || is_old "$1"; then echo "$BUILT/kubernetes-$1"; else echo "$(kubernetes_store)/$1"; fi
 }
 
 # What manifests of kubeadm call an etcd of the lab.
@@ -64,14 +92,12 @@ fetch_kubernetes() {
 }
 
 fetch_packages() { # directory
-  local version program work=$1/package
+  local version work=$1/package
+  conda_install "$work" coredns=$COREDNS_VERSION kubernetes-helm=$HELM_VERSION
   for version in $KUBERNETES_VERSIONS; do
-    conda_install "$work" kubernetes-{server,node,client}="${version#v}" kubernetes-helm=$HELM_VERSION
-    mkdir -p "$1/$version"
-    for program in $PLANE_PROGRAMS kube-proxy kubelet kubeadm kubectl helm; do install -m 755 "$work/bin/$program" "$1/$version/"; done
-    rm -r "$work"
+    fetch_programs "$version" "$1/$version"
+    install -m 755 "$work/bin/helm" "$1/$version/"
   done
-  conda_install "$work" coredns=$COREDNS_VERSION
   install -m 755 "$work/bin/coredns" "$1/"
   rm -r "$work"
 }
@@ -127,6 +153,11 @@ image_of() { # directory, entrypoint, names, programs
   install -m 755 "$@" "$root/usr/local/bin/"
   # Go's programs ask for it also where they need no library.
   install -m 755 /lib64/ld-linux-x86-64.so.2 "$root/lib64/"
+  # Its extensions need libraries too.
+  if [ "${1##*/}" = iptables ]; then
+    cp -a --parents /usr/lib/*/xtables "$root/"
+    set -- "$@" /usr/lib/*/xtables/*
+  fi
   for file in $(for file; do ldd "$file" 2>/dev/null || true; done | grep -o '/lib/[^ ]*' | sort -u); do install -D "$file" "$root$file"; done
   printf 'root:x:0:0::/:\nnobody:x:65534:65534::/:\n' >"$root/etc/passwd"
   printf 'root:x:0:\nnogroup:x:65534:\n' >"$root/etc/group"

@@ -17,11 +17,12 @@ from_packages() { # version, hosts
   key=$(openssl rand -hex 32)
   # The registry has CoreDNS under the name that kubeadm asks for.
   {
-    kubeadm_first "$first" "$token" "$key" | sed "/^dns:/d; /^cgroupDriver:/d; s|^networking: {|&podSubnet: $EMPTY_PODS, |
-      s|^kubernetesVersion: .*|kubernetesVersion: $version|; s|^controlPlaneEndpoint: .*|controlPlaneEndpoint: $endpoint|"
+    kubeadm_first "$first" "$token" "$key" | sed "/^dns:/d; s|^cgroupDriver: .*|cgroupDriver: systemd|
+      s|^networking: {|&podSubnet: $EMPTY_PODS, |; s|^controlPlaneEndpoint: .*|controlPlaneEndpoint: $endpoint|"
     proxy_settings "$EMPTY_PODS"
   } | put "$first" /root/kubeadm.yaml 600
   made_by_kubeadm "$first" init --upload-certs --ignore-preflight-errors="$(ignored_preflight)"
+  ! is_old "$version" || old_objects | (kubectl apply --validate=false -f -) || die "the objects of Kubernetes $version can't be made"
   (kubectl apply --validate=false -f "$(sources_store)/network.yml") || die "the network add-on can't be started"
   for host in "${@:2}"; do
     kubeadm_other "$host" "$first" "$token" "$key" | put "$host" /root/kubeadm.yaml 600
@@ -78,21 +79,37 @@ TEXT
   inside "$host" sh -c 'systemctl enable -q haproxy keepalived && systemctl restart haproxy keepalived' || die "the balancer doesn't start on $host"
 }
 
-# The machine lists only the package source of its own minor version.
+# The machine lists only the package source of its own version.
 follow_install_guide() { # host
   local version=${EMPTY_VERSIONS%% *}
-  local host=$1 keyring=/etc/apt/keyrings/kubernetes-apt-keyring.gpg path=core:/stable:/${version%.*}/deb registry log
+  local host=$1 keyring=/etc/apt/keyrings/kubernetes-apt-keyring.gpg path log runtime=containerd
+  path=$(repository_path "$version")
   log=$(host_dir "$host")/apt.log
+  ! has_dockershim || runtime=docker.io
   printf '%s\n' overlay br_netfilter | put "$host" /etc/modules-load.d/k8s.conf
   printf '%s = 1\n' net.ipv4.ip_forward net.bridge.bridge-nf-call-ip{,6}tables | put "$host" /etc/sysctl.d/k8s.conf
   gpg --no-options --dearmor <"$(sources_store)/packages/$path/Release.key" | put "$host" $keyring
   trust_repository "$host"
   echo "deb [signed-by=$keyring] https://$NET.1:$REPOSITORY_TLS_PORT/$path/ /" | put "$host" /etc/apt/sources.list.d/kubernetes.list
-  inside "$host" env DEBIAN_FRONTEND=noninteractive sh -c 'apt-get update && apt-get install -y --no-install-recommends containerd kubelet kubeadm kubectl &&
-    apt-mark hold kubelet kubeadm kubectl && apt-get clean && systemctl enable kubelet && systemctl restart systemd-sysctl' >"$log" 2>&1 ||
+  ! has_dockershim || configure_docker "$host"
+  inside "$host" env DEBIAN_FRONTEND=noninteractive sh -c "systemctl restart systemd-sysctl && apt-get update &&
+    apt-get install -y --no-install-recommends $runtime $(echo kube{let,adm,ctl}="$(package_version "$version")") &&
+    apt-mark hold kubelet kubeadm kubectl && apt-get clean && systemctl enable kubelet" >"$log" 2>&1 ||
     die "the packages can't be installed on $host: $(tail -5 "$log")"
-  for registry in registry.k8s.io docker.io; do registry_mirror $registry | put "$host" /etc/containerd/certs.d/$registry/hosts.toml; done
-  put "$host" /etc/containerd/config.toml <<'TEXT'
+  if has_dockershim; then
+    # Docker's package of containerd comes so. The other file is for the day when Docker has to go.
+    echo 'disabled_plugins = ["cri"]' | put "$host" /etc/containerd/config.toml
+    configure_containerd "$host" /root/containerd.toml
+  else
+    configure_containerd "$host" /etc/containerd/config.toml
+    start_parts "$host" containerd
+  fi
+}
+
+configure_containerd() { # host, file
+  local host=$1 registry
+  for registry in registry.k8s.io k8s.gcr.io docker.io; do registry_mirror $registry | put "$host" /etc/containerd/certs.d/$registry/hosts.toml; done
+  put "$host" "$2" <<'TEXT'
 version = 2
 [plugins."io.containerd.grpc.v1.cri"]
   sandbox_image = "registry.k8s.io/pause:3.10.1"
@@ -106,5 +123,4 @@ version = 2
     [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
       SystemdCgroup = true
 TEXT
-  start_parts "$host" containerd
 }

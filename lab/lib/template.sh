@@ -31,8 +31,8 @@ clone() {
 # "PROGRAM VERSION" of a layout's name.
 layout_of() {
   case $1 in
-    etcd-3* | kubernetes-v[0-9]* | kubespray-v[0-9]* | kubeadm-v[0-9]* | packages-v1.33.4 | packages-v1.34.3 | balanced-v1.33.4) echo "${1%%-*} ${1#*-}" ;;
-    *) die "no such layout: '$1'; there are etcd-VERSION, kubespray-VERSION, kubernetes-VERSION, kubeadm-VERSION, packages-v1.33.4, packages-v1.34.3 and balanced-v1.33.4" ;;
+    etcd-3* | kubernetes-v[0-9]* | kubespray-v[0-9]* | kubeadm-v[0-9]* | packages-v[0-9]* | balanced-v1.33.4) echo "${1%%-*} ${1#*-}" ;;
+    *) die "no such layout: '$1'; there are etcd-VERSION, kubespray-VERSION, kubernetes-VERSION, kubeadm-VERSION, packages-VERSION and balanced-v1.33.4" ;;
   esac
 }
 
