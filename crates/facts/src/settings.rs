@@ -1,7 +1,8 @@
 //! Kubernetes' configuration documents, compared setting by setting.
 
 use jiff::SignedDuration;
-use kopsrun_cluster::kube::KubeClient;
+use kopsrun_cluster::ReleaseVersion;
+use kopsrun_cluster::kube::{ConfigMap, KubeClient};
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_cluster::machine::layout::MANIFESTS;
 use kopsrun_language::value::Value;
@@ -37,6 +38,35 @@ pub fn parse_document(text: &[u8]) -> Option<Json> {
     Some(value.to_json()).filter(Json::is_object)
 }
 
+/// Returns the name that the kubelet's ConfigMap has before kubeadm 1.24, such as
+/// `kubelet-config-1.20`. `cluster` is the ClusterConfiguration: those of earlier versions stay
+/// behind after an upgrade. Returns `None` for a later or unknown version.
+pub fn name_versioned_kubelet_map(cluster: &Json) -> Option<String> {
+    let version = ReleaseVersion::parse(cluster["kubernetesVersion"].as_str()?)?;
+    let ReleaseVersion { major, minor, .. } = version;
+    (minor < 24).then(|| format!("{}-{major}.{minor}", KUBELET_CONFIGURATION.0))
+}
+
+/// Reads a ConfigMap, or returns `None` if it doesn't exist. kubeadm's map for the kubelet is also
+/// found under the name that an old cluster has for it.
+pub async fn find_config_map(
+    kube: &KubeClient,
+    namespace: &str,
+    name: &str,
+) -> Result<Option<ConfigMap>, OperationError> {
+    let map = kube.config_map(namespace, name).await?;
+    if map.is_some() || name != KUBELET_CONFIGURATION.0 {
+        return Ok(map);
+    }
+
+    let (name, key) = CLUSTER_CONFIGURATION;
+    let cluster = take_document(kube.config_map(namespace, name).await?, name, key)?;
+    match name_versioned_kubelet_map(&cluster.unwrap_or_default()) {
+        Some(name) => Ok(kube.config_map(namespace, &name).await?),
+        None => Ok(None),
+    }
+}
+
 /// Reads the document under `key` of a ConfigMap in `kube-system`. Returns `None` if the ConfigMap
 /// or the key is missing.
 pub async fn read_config_map(
@@ -44,7 +74,14 @@ pub async fn read_config_map(
     name: &str,
     key: &str,
 ) -> Result<Option<Json>, OperationError> {
-    let map = kube.config_map("kube-system", name).await?;
+    take_document(find_config_map(kube, "kube-system", name).await?, name, key)
+}
+
+fn take_document(
+    map: Option<ConfigMap>,
+    name: &str,
+    key: &str,
+) -> Result<Option<Json>, OperationError> {
     let text = map.and_then(|map| map.data?.remove(key));
     text.map(|text| require_document(text.as_bytes(), &format!("the ConfigMap {name}")))
         .transpose()

@@ -2,7 +2,7 @@
 
 use crate::certs::credential_file::PemBlock;
 use crate::node::is_control_plane_role;
-use crate::settings::{CLUSTER_CONFIGURATION, KUBELET_CONFIGURATION, parse_document};
+use crate::settings::{self, CLUSTER_CONFIGURATION, KUBELET_CONFIGURATION, parse_document};
 use crate::urls::host_and_port;
 use kopsrun_cluster::EtcdCluster;
 use kopsrun_cluster::etcd::kube_object;
@@ -29,13 +29,22 @@ pub struct StoredControlPlane {
 impl StoredControlPlane {
     pub async fn read(etcd: &EtcdCluster) -> Result<Self, OperationError> {
         let configuration = read_entry(etcd, CLUSTER_CONFIGURATION.0, CLUSTER_CONFIGURATION.1);
-        let configuration = configuration.await?;
-        let kubelet = read_entry(etcd, KUBELET_CONFIGURATION.0, KUBELET_CONFIGURATION.1).await?;
+        let configuration = configuration.await?.as_deref().and_then(parse_document);
+
+        let (name, key) = KUBELET_CONFIGURATION;
+        let versioned = configuration
+            .as_ref()
+            .and_then(settings::name_versioned_kubelet_map);
+        let kubelet = match (read_entry(etcd, name, key).await?, versioned) {
+            (None, Some(name)) => read_entry(etcd, &name, key).await?,
+            (kubelet, _) => kubelet,
+        };
+
         let bundle = read_entry(etcd, "kube-root-ca.crt", "ca.crt").await?;
         let blocks = PemBlock::parse_all(&bundle.unwrap_or_default());
 
         Ok(Self {
-            configuration: configuration.as_deref().and_then(parse_document),
+            configuration,
             kubelet: kubelet.as_deref().and_then(parse_document),
             authorities: blocks.iter().map(PemBlock::key_hash).collect(),
             addresses: list_addresses(etcd).await?,

@@ -51,7 +51,7 @@ impl ClusterState {
         name: &'static str,
     ) -> PlanResult<Option<&ConfigMap>> {
         self.observe_secret(&["config_maps", namespace, name], async move |reader| {
-            Ok(reader.kube().await?.config_map(namespace, name).await?)
+            settings::find_config_map(reader.kube().await?, namespace, name).await
         })
         .map(Option::as_ref)
     }

@@ -41,7 +41,7 @@ pub(crate) async fn edit_in(
     name: &str,
     change: impl FnOnce(&mut ConfigMap) -> Result<(), OperationError>,
 ) -> Result<(), OperationError> {
-    let stored = kube.config_map(namespace, name).await?;
+    let stored = settings::find_config_map(kube, namespace, name).await?;
     let before = stored.clone().unwrap_or_default();
     let mut map = before.clone();
     change(&mut map)?;
@@ -50,7 +50,7 @@ pub(crate) async fn edit_in(
     }
 
     map.metadata.namespace = Some(namespace.to_owned());
-    map.metadata.name = Some(name.to_owned());
+    map.metadata.name.get_or_insert_with(|| name.to_owned());
     let written = match stored {
         Some(_) => kube.replace_config_map(&map).await?,
         None => kube.create_config_map(&map).await?,

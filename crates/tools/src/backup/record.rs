@@ -212,7 +212,7 @@ async fn read_cluster(site: &ClusterSite) -> Result<ClusterSoftware, OperationEr
     let kube = node::open(site).await?;
     let mut configuration = BTreeMap::new();
     for (name, key) in CONFIG_MAPS {
-        let map = kube.config_map("kube-system", name).await?;
+        let map = settings::find_config_map(&kube, "kube-system", name).await?;
         let document = map.and_then(|map| map.data?.remove(key));
         configuration.extend(document.map(|text| (name.to_owned(), text)));
     }
