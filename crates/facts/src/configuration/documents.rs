@@ -214,7 +214,10 @@ impl SettingDocuments {
 /// Merges `declared` into `live`. Settings that are only in `applied`, which was declared before,
 /// are removed.
 pub fn merge_settings(live: &Json, applied: &Json, declared: &Json) -> Json {
-    let has_flag_mappings = live["apiVersion"] == "kubeadm.k8s.io/v1beta3";
+    let has_flag_mappings = matches!(
+        live["apiVersion"].as_str(),
+        Some("kubeadm.k8s.io/v1beta2" | "kubeadm.k8s.io/v1beta3")
+    );
     merge_value("", live, applied, declared, has_flag_mappings)
 }
 

@@ -14,10 +14,23 @@ use std::fmt::Write as _;
 
 /// A script that prints kubeadm's version, then each manifest after a line `#kopsrun`, in the order
 /// of `ComponentKind::CONTROL_PLANE`.
+///
+/// Before 1.26, a dry run can't be given a directory, so that becomes kubeadm's root instead.
+/// kubeadm mounts those directories of CA certificates that it finds there.
 const RENDER: &str = r#"echo "$version"
-KUBEADM_INIT_DRYRUN_DIR=$d kubeadm init phase control-plane all --config config --dry-run >/dev/null
+set -- kubeadm init phase control-plane all --config config
+case $version in v1.2[01].*) [ -z "$(ls patches)" ] || { echo "patches need kubeadm 1.22, and this is $version" >&2; exit 1; } esac
+case $version in
+  v1.2[0-5].*)
+    for path in /etc/pki /etc/ca-certificates /usr/share/ca-certificates /usr/local/share/ca-certificates; do [ ! -e $path ] || mkdir -p .$path; done
+    "$@" --rootfs "$d" ;;
+  *) KUBEADM_INIT_DRYRUN_DIR=$d "$@" --dry-run ;;
+esac >/dev/null
 for name in kube-apiserver kube-controller-manager kube-scheduler; do echo '#kopsrun'; find . -name $name.yaml -exec cat {} +; done"#;
-const VALIDATE: &str = "kubeadm config validate --config config --allow-experimental-api";
+const VALIDATE: &str = r#"case $version in v1.2[0-7].*)
+  echo "only kubeadm 1.28 and newer can check settings, and this is $version; until then, edit kubeadm's ConfigMaps by hand" >&2; exit 1
+esac
+kubeadm config validate --config config --allow-experimental-api"#;
 
 /// The annotation from which `kubeadm upgrade` reads the address of a node's API server.
 const ENDPOINT: &str = "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint";
