@@ -110,8 +110,14 @@ pub async fn wait_for_apiserver(
 
 /// Returns the addresses of the running API servers, from the EndpointSlice of their Service.
 pub async fn list_server_addresses(kube: &KubeClient) -> Result<Vec<String>, OperationError> {
-    let path = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
-    let slice = kube.object(path).await?.unwrap_or_default();
+    let path = |version| {
+        format!("/apis/discovery.k8s.io/{version}/namespaces/default/endpointslices/kubernetes")
+    };
+    let slice = match kube.object(&path("v1")).await? {
+        Some(slice) => slice,
+        // Kubernetes 1.20 serves only the earlier API version.
+        None => kube.object(&path("v1beta1")).await?.unwrap_or_default(),
+    };
     let servers = slice["endpoints"].as_array().into_iter().flatten();
     let addresses = servers.filter_map(|server| server["addresses"][0].as_str());
     Ok(addresses.map(str::to_owned).collect())

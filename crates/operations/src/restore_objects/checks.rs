@@ -24,9 +24,11 @@ use std::sync::OnceLock;
 pub(super) const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 /// The API paths and resources that can give access to the Secrets of a namespace. Owners come
 /// before the resources that they own.
-const WAYS_IN: [(&str, &str); 9] = [
+const WAYS_IN: [(&str, &str); 10] = [
     (RBAC, "rolebindings"),
     ("/apis/batch/v1", "cronjobs"),
+    // Kubernetes 1.20 serves only this API version of them.
+    ("/apis/batch/v1beta1", "cronjobs"),
     ("/apis/apps/v1", "deployments"),
     ("/apis/apps/v1", "statefulsets"),
     ("/apis/apps/v1", "daemonsets"),
