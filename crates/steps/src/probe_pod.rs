@@ -21,8 +21,10 @@ use kopsrun_step_engine::{OperationError, WaitControl};
 use serde_json::json;
 use std::time::Duration;
 
-/// A script that prints the sandbox image of the running container runtime.
+/// A script that prints the sandbox image of the running container runtime. With dockershim, no
+/// runtime's settings have it, so it is taken from a running pod.
 const SANDBOX_IMAGE: &str = r#"{ systemctl cat 'cri-docker*.service' | sed -n 's/^[^#].*--pod-infra-container-image[= ]\([^ ]*\).*/sandbox = "\1"/p' | tail -n 1
+! systemctl -q is-active docker || timeout 5 docker ps --filter label=io.kubernetes.docker.type=podsandbox --format 'sandbox = "{{.Image}}"'
 ! systemctl -q is-active crio || crio config; "/proc/$(systemctl show -p MainPID --value containerd)/exe" config dump || containerd config dump; echo 'sandbox = "registry.k8s.io/pause:3.10"'; } 2>/dev/null |
 sed -nE "s/^[ #]*(sandbox_image|sandbox|pause_image) = [\"']([^\"']+).*/\2/p" | head -n 1"#;
 /// The time after which a failing probe is tried on other nodes, because the cluster's policies may
