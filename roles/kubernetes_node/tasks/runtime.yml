@@ -1,4 +1,12 @@
 ---
+# After a few failed starts, systemd refuses more for a while: also the one with corrected settings.
+- name: Forget earlier failures of the container runtime
+  command:
+    argv: [systemctl, reset-failed, "{{ node_runtime_unit }}"]
+  changed_when: false
+  failed_when: false
+  tags: runtime
+
 # A restart, because a package may have started it before its settings were there.
 - name: Enable and restart the container runtime
   systemd:
