@@ -22,6 +22,8 @@ pub struct KubeletMachine {
     pub containerd: Option<ReleaseVersion>,
     /// The flags of the new kubelet, without leading dashes and without values.
     pub flags: BTreeSet<String>,
+    /// True if the kubelet drives Docker by itself, and the installer won't change that.
+    pub has_dockershim: bool,
     /// True if the machine has cgroup v1 and the new kubelet isn't configured to accept that.
     pub refuses_cgroups: bool,
     /// True if the machine's kubeadm would skip a minor version.
@@ -34,6 +36,15 @@ pub struct KubeletMachine {
 }
 
 impl KubeletMachine {
+    /// Returns true if the operator has to remove this flag, which the minor version has removed.
+    fn must_remove_flag(&self, flag: &str, minor: u32) -> bool {
+        // A newer kubelet runs, so the flag is only a word in one of its files.
+        let is_leftover = self.kubelet.minor > minor;
+        // Without its flags, dockershim would give pods no network. They go together with it.
+        let is_needed = self.has_dockershim && minor == 24;
+        self.flags.contains(flag) && !is_leftover && !is_needed
+    }
+
     fn has_containerd_before(&self, [major, minor, patch]: [u32; 3]) -> bool {
         self.containerd.is_some_and(|installed| {
             installed
@@ -59,7 +70,10 @@ struct MachineRule {
 
 const LATER: u32 = u32::MAX;
 
-const RULES: [MachineRule; 11] = [
+/// The newest minor version whose release notes were read for these rules.
+pub const NEWEST_KNOWN_MINOR: u32 = 37;
+
+const RULES: [MachineRule; 13] = [
     // apt's holds need no rule: they are lifted and set again. A dnf lock names its version, so dnf
     // would later go back to that version.
     MachineRule {
@@ -74,6 +88,20 @@ const RULES: [MachineRule; 11] = [
         applies: |machine| machine.skips_kubeadm,
         refuses: false,
         text: "kubeadm would skip a minor version, which it doesn't support; if the kubelet doesn't start, replace the node",
+    },
+    // https://kubernetes.io/docs/tasks/administer-cluster/migrating-from-dockershim/
+    MachineRule {
+        minors: 24..=LATER,
+        applies: |machine| machine.has_dockershim,
+        refuses: true,
+        text: "runs its pods with dockershim, which 1.24 has removed; move one node after the other to containerd, as docs/upgrades.md describes under 'From Docker to containerd'",
+    },
+    // https://kubernetes.io/blog/2022/11/18/upcoming-changes-in-kubernetes-1-26/#cri-api-removal
+    MachineRule {
+        minors: 26..=LATER,
+        applies: |machine| machine.has_containerd_before([1, 6, 0]),
+        refuses: true,
+        text: "has containerd older than 1.6, which lacks the interface that the kubelet needs from 1.26 on; upgrade containerd",
     },
     // https://kubernetes.io/docs/concepts/architecture/cgroups/#deprecation-of-cgroup-v1
     MachineRule {
@@ -148,7 +176,28 @@ const RULES: [MachineRule; 11] = [
 /// The flags that the kubelet has removed and refuses to start with, by the minor version that
 /// removed them. The source is `cmd/kubelet/app/options` of each version. The flags removed in 1.37
 /// belonged to cAdvisor.
-const REMOVED_FLAGS: [(u32, &str); 3] = [
+const REMOVED_FLAGS: [(u32, &str); 12] = [
+    (21, "enable-cadvisor-json-endpoints"),
+    (22, "chaos-chance redirect-container-streaming"),
+    (23, "experimental-bootstrap-kubeconfig seccomp-profile-root"),
+    (
+        24,
+        "cni-bin-dir cni-cache-dir cni-conf-dir docker docker-endpoint docker-env-metadata-whitelist docker-only docker-root \
+         docker-tls docker-tls-ca docker-tls-cert docker-tls-key dynamic-config-dir experimental-check-node-capabilities-before-mount \
+         experimental-logging-sanitization image-pull-progress-deadline network-plugin network-plugin-mtu non-masquerade-cidr",
+    ),
+    (25, "experimental-kernel-memcg-notification"),
+    (
+        26,
+        "add-dir-header alsologtostderr log-backtrace-at log-dir log-file log-file-max-size logtostderr one-output skip-headers \
+         skip-log-headers stderrthreshold",
+    ),
+    (27, "container-runtime master-service-namespace"),
+    (30, "azure-container-registry-config"),
+    (
+        31,
+        "iptables-drop-bit iptables-masquerade-bit keep-terminated-pod-volumes",
+    ),
     (34, "cloud-config register-schedulable"),
     (35, "pod-infra-container-image"),
     (
@@ -189,7 +238,7 @@ pub fn apply(
     for (minor, flags) in REMOVED_FLAGS.iter().filter(|(minor, _)| *minor <= to.minor) {
         problems.extend(flags.split(' ').filter_map(|flag| {
             let text = format!("starts its kubelet with --{flag}, which 1.{minor} has removed; remove it and restart the kubelet");
-            line(&|machine| machine.flags.contains(flag), &text)
+            line(&|machine| machine.must_remove_flag(flag, *minor), &text)
         }));
     }
 
@@ -254,6 +303,44 @@ mod tests {
                 "{settings}"
             );
         }
+    }
+
+    #[test]
+    fn old_machines_are_refused_from_the_version_that_cannot_run_there() {
+        let find_first_refused = |change: fn(&mut KubeletMachine)| {
+            let mut machine = KubeletMachine::default();
+            change(&mut machine);
+            (21..=37).find(|minor| {
+                let to = ReleaseVersion::parse(&format!("1.{minor}.0")).expect("a version");
+                apply(std::slice::from_ref(&machine), to).is_err()
+            })
+        };
+
+        let docker = find_first_refused(|machine| machine.has_dockershim = true);
+        assert_eq!(docker, Some(24));
+        let old = find_first_refused(|machine| machine.containerd = ReleaseVersion::parse("1.5.9"));
+        assert_eq!(old, Some(26));
+        let flag = find_first_refused(|machine| machine.flags = ["logtostderr".into()].into());
+        assert_eq!(flag, Some(26));
+        let leftover = find_first_refused(|machine| {
+            machine.flags = ["network-plugin".into()].into();
+            machine.kubelet.minor = 25;
+        });
+        assert_eq!(leftover, None);
+    }
+
+    #[test]
+    fn nobody_is_told_to_take_the_network_from_dockershim() {
+        let machine = KubeletMachine {
+            has_dockershim: true,
+            flags: ["network-plugin".into()].into(),
+            ..KubeletMachine::default()
+        };
+        let to = ReleaseVersion::parse("1.24.3").expect("a version");
+
+        let refusal = apply(&[machine], to).expect_err("dockershim");
+
+        assert_eq!(refusal.hints.len(), 1, "{:?}", refusal.hints);
     }
 
     /// Returns the number of notes (`Ok`) or of problems (`Err`) for each of 1.34 to 1.38.

@@ -4,22 +4,38 @@
 use super::kubernetes_change::UpgradeTarget;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::system_info;
+use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_facts::configuration::documents::DocumentKind;
 use kopsrun_facts::kubelet_setup::KubeletSetup;
 use kopsrun_facts::machine::check_node_layout;
 use kopsrun_state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationError, groups, variables};
 use kopsrun_steps::machine_rules::{self, KubeletMachine};
 use kopsrun_steps::provisioner::NodeProvisioner;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
+const POD_INFRA: &str = "pod-infra-container-image";
+/// The flags that kubeadm removes from those that it has written, and the only minor version of
+/// kubeadm that does so.
+const CLEANED_BY_KUBEADM: [(&str, u32); 2] = [("container-runtime", 26), (POD_INFRA, 35)];
+/// The removed flags that kubespray once wrote. It rewrites the kubelet's flags at each upgrade.
+const CLEANED_BY_KUBESPRAY: [&str; 6] = [
+    "cni-bin-dir",
+    "cni-conf-dir",
+    "container-runtime",
+    "logtostderr",
+    "network-plugin",
+    POD_INFRA,
+];
+
 /// Checks the machines of all targets, and returns notes for the plan. `route` holds the versions
 /// that the cluster goes through, with the final one last.
 ///
 /// # Errors
-/// A kubelet wouldn't start.
+/// A kubelet or an API server wouldn't start.
 pub(super) fn check(
     site: &ClusterSite,
     targets: &BTreeMap<String, UpgradeTarget>,
@@ -35,11 +51,96 @@ pub(super) fn check(
         .map(|target| describe_machine(site, target, route, state));
 
     let goal = route.last().copied().unwrap_or_default();
-    let mut notes = machine_rules::apply(&collect_all(machines)?, goal)?;
+    let notes =
+        collect_all(machines).and_then(|machines| Ok(machine_rules::apply(&machines, goal)?));
+    PlanChecks::default()
+        .and(&notes)
+        .and(&refuse_pod_security_policy(targets, goal, state))
+        .finish()?;
+
+    let mut notes = notes?;
+    notes.extend(list_version_notes(targets, goal));
     if let Ok(mode) = proxy_mode? {
         notes.extend(machine_rules::warn_of_ipvs(&json!({ "mode": mode })));
     }
     Ok(notes)
+}
+
+/// Lists the control-plane nodes that go from below this minor version to `goal`, which has it.
+fn list_crossing(
+    targets: &BTreeMap<String, UpgradeTarget>,
+    minor: u32,
+    goal: ReleaseVersion,
+) -> impl Iterator<Item = &UpgradeTarget> {
+    targets.values().filter(move |target| {
+        target.node.is_control_plane && target.before.minor < minor && minor <= goal.minor
+    })
+}
+
+/// Returns notes on changes of Kubernetes that no check can see coming.
+fn list_version_notes(
+    targets: &BTreeMap<String, UpgradeTarget>,
+    goal: ReleaseVersion,
+) -> Vec<String> {
+    let mut notes = Vec::new();
+    // https://github.com/kubernetes/kubernetes/blob/master/CHANGELOG/CHANGELOG-1.24.md#urgent-upgrade-notes
+    if list_crossing(targets, 24, goal).next().is_some() {
+        notes.push("from 1.24 on, a new ServiceAccount gets no Secret with a token; the existing Secrets stay".to_owned());
+        notes.push("kubeadm 1.24 replaces the label and the taint node-role.kubernetes.io/master with control-plane: \
+            pods that select or tolerate only the old name no longer start on control-plane nodes".to_owned());
+    }
+
+    if goal.minor > machine_rules::NEWEST_KNOWN_MINOR {
+        notes.push(format!(
+            "NOT ALL CHECKED: this kopsrun knows the rules of Kubernetes up to 1.{}; read the urgent upgrade notes of each later version",
+            machine_rules::NEWEST_KNOWN_MINOR
+        ));
+    }
+    notes
+}
+
+/// Refuses if an API server would get the admission plugin that 1.25 has removed.
+/// <https://kubernetes.io/docs/tasks/configure-pod-container/migrate-from-psp/>
+fn refuse_pod_security_policy(
+    targets: &BTreeMap<String, UpgradeTarget>,
+    goal: ReleaseVersion,
+    state: &ClusterState,
+) -> PlanResult<()> {
+    let has_plugin = |plugins: Option<&str>| {
+        plugins.is_some_and(|all| all.split(',').any(|name| name == "PodSecurityPolicy"))
+    };
+
+    let mut places = BTreeSet::new();
+    for target in list_crossing(targets, 25, goal) {
+        let host = &target.node.host;
+        let machine = state.host(host).machine()?;
+        let server = machine.component(ComponentKind::ApiServer);
+        if server.is_some_and(|server| has_plugin(server.config.flag("enable-admission-plugins"))) {
+            places.insert(host.as_str());
+        }
+
+        let pointer = "/apiServer/extraArgs/enable-admission-plugins";
+        if target.provisioner == NodeProvisioner::Kubeadm
+            && has_plugin(
+                state
+                    .kubeadm_setting(DocumentKind::Cluster, pointer)?
+                    .as_str(),
+            )
+        {
+            places.insert("the ConfigMap kubeadm-config");
+        }
+    }
+    if places.is_empty() {
+        return Ok(());
+    }
+
+    Err(OperationError::new(format!(
+        "1.25 has removed the admission plugin PodSecurityPolicy, and it is enabled in: {}",
+        list_some(places)
+    ))
+    .hint("remove it from --enable-admission-plugins there, as docs/upgrades.md describes under 'The end of PodSecurityPolicy'")
+    .hint("pods are then unrestricted; to avoid that, upgrade to 1.23 or 1.24 first, and turn on Pod Security Admission")
+    .into())
 }
 
 /// Returns the machine as the new kubelet will find it. Refuses a layout that the step files don't
@@ -65,6 +166,12 @@ fn describe_machine(
     let runtime = info.map(|info| info.container_runtime_version.as_str());
     let containerd = runtime.and_then(|runtime| runtime.strip_prefix("containerd://"));
     let by_kubeadm = target.provisioner == NodeProvisioner::Kubeadm;
+    let flags = list_next_flags(setup, &target.provisioner, route);
+    // kubespray puts cri-dockerd between the kubelet and Docker by itself.
+    let has_dockershim = runtime.is_some_and(|runtime| runtime.starts_with("docker://"))
+        && target.before.minor < 24
+        && !flags.contains("container-runtime-endpoint")
+        && !matches!(target.provisioner, NodeProvisioner::Kubespray(_));
     let skips_minor = setup
         .kubeadm
         .zip(route.first())
@@ -75,7 +182,8 @@ fn describe_machine(
         kubelet: target.before,
         kernel: info.and_then(|info| ReleaseVersion::parse(&info.kernel_version)),
         containerd: containerd.and_then(ReleaseVersion::parse),
-        flags: list_next_flags(setup, &target.provisioner, route),
+        flags,
+        has_dockershim,
         refuses_cgroups: setup.has_cgroup_v1 && !allows_cgroup_v1?,
         skips_kubeadm: by_kubeadm && skips_minor,
         has_version_lock: by_kubeadm && setup.has_version_lock,
@@ -129,19 +237,18 @@ fn will_allow_cgroup_v1(
     Ok(state.host(host).kubelet_setup()?.allows_cgroup_v1)
 }
 
-/// Returns the flags with which the new kubelet will be started. Installers remove the flag
-/// `pod-infra-container-image` that they have written, but kubeadm does so only in version 1.35.
+/// Returns the flags with which the new kubelet will be started.
 fn list_next_flags(
     setup: &KubeletSetup,
     provisioner: &NodeProvisioner,
     route: &[ReleaseVersion],
 ) -> BTreeSet<String> {
-    const POD_INFRA: &str = "pod-infra-container-image";
-
     if *provisioner == NodeProvisioner::Kubeadm {
         let mut flags = setup.kubeadm_flags.clone();
-        if route.iter().any(|version| version.minor == 35) {
-            flags.remove(POD_INFRA);
+        for (flag, minor) in CLEANED_BY_KUBEADM {
+            if route.iter().any(|version| version.minor == minor) {
+                flags.remove(flag);
+            }
         }
         flags.extend(setup.configured_flags.iter().cloned());
         return flags;
@@ -149,7 +256,7 @@ fn list_next_flags(
 
     let mut flags = setup.running_flags.clone();
     if matches!(provisioner, NodeProvisioner::Kubespray(_)) {
-        flags.remove(POD_INFRA);
+        flags.retain(|flag| !CLEANED_BY_KUBESPRAY.contains(&flag.as_str()));
     }
     flags
 }
@@ -220,6 +327,66 @@ pub(super) fn needs_cross_certificate(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::upgrade::refusal_tests::{make_kubespray, make_targets};
+    use kopsrun_state::PlantedState;
+
+    fn parse_version(text: &str) -> ReleaseVersion {
+        ReleaseVersion::parse(text).expect("a version")
+    }
+
+    fn make_old_targets(before: &str) -> BTreeMap<String, UpgradeTarget> {
+        let mut targets = make_targets(NodeProvisioner::Kubeadm);
+        for target in targets.values_mut() {
+            target.before = parse_version(before);
+        }
+        targets
+    }
+
+    #[test]
+    fn pod_security_policy_stops_only_the_way_to_1_25() {
+        let cluster = PlantedState::load_cluster("units-healthy");
+        let mut state = PlantedState::new(&cluster.cx);
+        let pointer = "/apiServer/extraArgs/enable-admission-plugins";
+        let plugins = json!("NodeRestriction,PodSecurityPolicy");
+        state.plant(&["kubeadm_settings", "kubeadm-config", pointer], plugins);
+        let targets = make_old_targets("1.20.3");
+        let check = |to, state: &ClusterState| {
+            refuse_pod_security_policy(&targets, parse_version(to), state)
+        };
+
+        state.result(|state| check("1.24.3", state));
+        let text = state.refusal(|state| check("1.25.3", state));
+
+        let expected = "PodSecurityPolicy, and it is enabled in: the ConfigMap kubeadm-config";
+        assert!(text.contains(expected), "{text}");
+    }
+
+    #[test]
+    fn notes_are_for_the_versions_that_an_upgrade_reaches() {
+        let list_notes =
+            |from, to| list_version_notes(&make_old_targets(from), parse_version(to)).concat();
+
+        assert!(list_notes("1.23.6", "1.25.3").contains("node-role.kubernetes.io/master"));
+        assert_eq!(list_notes("1.20.3", "1.23.6"), "");
+        assert_eq!(list_notes("1.24.3", "1.37.2"), "");
+        assert!(list_notes("1.37.2", "1.38.0").contains("up to 1.37"));
+    }
+
+    #[test]
+    fn only_the_installers_own_flags_go_by_themselves() {
+        let flags = ["container-runtime", "log-dir"].map(str::to_owned);
+        let setup = KubeletSetup {
+            running_flags: flags.clone().into(),
+            kubeadm_flags: flags.into(),
+            ..KubeletSetup::default()
+        };
+        let route = ["1.26.9", "1.27.9"].map(parse_version);
+        let count = |provisioner, route| list_next_flags(&setup, &provisioner, route).len();
+
+        assert_eq!(count(make_kubespray(), &route[1..]), 1);
+        assert_eq!(count(NodeProvisioner::Kubeadm, &route), 1);
+        assert_eq!(count(NodeProvisioner::Kubeadm, &route[1..]), 2);
+    }
 
     #[test]
     fn only_kubeadm_1_35_takes_its_flag_away() {

@@ -325,9 +325,10 @@ impl ClusterUpgrade<'_> {
             return Ok(PlanPart::default());
         }
 
+        let manifests = outlook.predict_manifests(one.version, self.state)?;
         let change = |host: &str| TrialChange {
             version: Some(one.version),
-            manifests: outlook.manifests.get(host).cloned().unwrap_or_default(),
+            manifests: manifests.get(host).cloned().unwrap_or_default(),
             files: Vec::new(),
         };
         let version = format!("v{}", one.version);

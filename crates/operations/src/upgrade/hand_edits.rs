@@ -2,8 +2,10 @@
 //! and the kubelet configuration from its ConfigMaps.
 
 use super::kubernetes_change::UpgradeTarget;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_facts::configuration::changes::SettingChange;
+use kopsrun_facts::configuration::documents::DocumentKind;
 use kopsrun_facts::configuration::{advise_keeping, group_by_text};
 use kopsrun_facts::encryption;
 use kopsrun_state::{ClusterState, PlanResult, collect_all};
@@ -19,13 +21,66 @@ const MAX_SHOWN: usize = 30;
 pub(crate) const EDITS_IN_THE_WAY: &str =
     "kubeadm would undo changes that were made by hand on the nodes";
 
+/// The flags with which kubeadm before 1.23 closes the ports without TLS, and their places in the
+/// ClusterConfiguration. Kubernetes 1.24 has removed both the ports and the flags.
+const CLOSED_PORTS: [(ComponentKind, &str, &str); 3] = [
+    (
+        ComponentKind::ApiServer,
+        "--insecure-port=0",
+        "/apiServer/extraArgs/insecure-port",
+    ),
+    (
+        ComponentKind::ControllerManager,
+        "--port=0",
+        "/controllerManager/extraArgs/port",
+    ),
+    (
+        ComponentKind::Scheduler,
+        "--port=0",
+        "/scheduler/extraArgs/port",
+    ),
+];
+
 /// A preview of the files that kubeadm will write.
 #[derive(Default)]
 pub(super) struct KubeadmOutlook {
     /// Notes for the plan. With `discard`, they list the edits that will be lost.
     pub(super) notes: Vec<String>,
     /// The manifests and the kubelet configuration, by host and component.
-    pub(super) manifests: BTreeMap<String, BTreeMap<ComponentKind, Json>>,
+    manifests: BTreeMap<String, BTreeMap<ComponentKind, Json>>,
+}
+
+impl KubeadmOutlook {
+    /// Returns the manifests for a trial start of `version`, by host and component. The installed
+    /// kubeadm has rendered them, so they lose the flags that the later one no longer writes.
+    pub(super) fn predict_manifests(
+        &self,
+        version: ReleaseVersion,
+        state: &ClusterState,
+    ) -> PlanResult<BTreeMap<String, BTreeMap<ComponentKind, Json>>> {
+        let mut manifests = self.manifests.clone();
+        if version.minor < 24 {
+            return Ok(manifests);
+        }
+
+        for (kind, flag, pointer) in CLOSED_PORTS {
+            let pods = manifests
+                .values_mut()
+                .filter_map(|pods| pods.get_mut(&kind));
+            let commands = pods.filter_map(|pod| pod.pointer_mut("/spec/containers/0/command"));
+            for command in commands.filter_map(Json::as_array_mut) {
+                // kubeadm keeps a flag that the operator has configured, and the trial must fail.
+                if command.iter().any(|word| word == flag)
+                    && state
+                        .kubeadm_setting(DocumentKind::Cluster, pointer)?
+                        .is_null()
+                {
+                    command.retain(|word| word != flag);
+                }
+            }
+        }
+        Ok(manifests)
+    }
 }
 
 /// Compares the files on the nodes with those that kubeadm will write.
@@ -103,4 +158,35 @@ pub(super) fn check(
         notes,
         manifests: manifests.collect(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kopsrun_state::PlantedState;
+    use kopsrun_step_engine::test_cluster::TestCluster;
+    use serde_json::json;
+
+    fn is_flag_tried(version: &str, configured: Json) -> bool {
+        let (kind, flag, pointer) = CLOSED_PORTS[0];
+        let pod = json!({ "spec": { "containers": [{ "command": ["kube-apiserver", flag] }] } });
+        let outlook = KubeadmOutlook {
+            notes: Vec::new(),
+            manifests: [("node1".to_owned(), [(kind, pod)].into())].into(),
+        };
+        let cluster = TestCluster::new();
+        let mut state = PlantedState::new(&cluster.cx);
+        state.plant(&["kubeadm_settings", "kubeadm-config", pointer], configured);
+
+        let version = ReleaseVersion::parse(version).expect("a version");
+        let manifests = state.result(|state| outlook.predict_manifests(version, state));
+        manifests["node1"][&kind].to_string().contains(flag)
+    }
+
+    #[test]
+    fn a_trial_of_1_24_loses_only_the_port_flags_of_kubeadm_itself() {
+        assert!(is_flag_tried("1.23.6", Json::Null));
+        assert!(!is_flag_tried("1.24.3", Json::Null));
+        assert!(is_flag_tried("1.24.3", json!("0")));
+    }
 }
