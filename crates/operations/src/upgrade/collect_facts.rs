@@ -5,6 +5,7 @@ use super::UpgradeOptions;
 use super::kubernetes_change::UpgradeTarget;
 use super::plan::{ObservedNode, UpgradeFacts, UpgradePlan};
 use super::provisioner::choose_provisioner;
+use super::version_skew::KUBEADM_FOLLOWS_POLICY;
 use kopsrun_cluster::kube::{Node, is_ready};
 use kopsrun_cluster::{ClusterView, ReleaseVersion};
 use kopsrun_facts::etcd::host_members::find_member_host;
@@ -12,6 +13,7 @@ use kopsrun_facts::{concurrent_maintenance, node};
 use kopsrun_state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::{OperationError, groups};
+use kopsrun_steps::provisioner::NodeProvisioner;
 use kopsrun_steps::rolling::{RollingOptions, RollingTarget};
 use kopsrun_steps::{maintenance_cordon, readiness};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,8 +32,10 @@ pub(super) fn describe_cluster(
     let is_begun = maintenance_cordon::is_rollout_begun(all, state);
     PlanChecks::default().and(&nodes).and(&tools).finish()?;
 
+    let nodes = nodes?;
     let mut facts = UpgradeFacts {
-        nodes: nodes?,
+        has_old_kubeadm: has_old_kubeadm(site, &nodes, state)?,
+        nodes,
         etcd: None,
         is_begun: is_begun?,
         others_at_work: concurrent_maintenance::list_maintenance(tools?, all, ""),
@@ -44,6 +48,22 @@ pub(super) fn describe_cluster(
         }
     }
     Ok(facts)
+}
+
+fn has_old_kubeadm(
+    site: &ClusterSite,
+    nodes: &[ObservedNode],
+    state: &ClusterState,
+) -> PlanResult<bool> {
+    let old = nodes.iter().filter(|node| {
+        node.chosen && node.is_control_plane && node.kubelet.minor < KUBEADM_FOLLOWS_POLICY
+    });
+    // A node whose provisioner is unknown is refused later, if the plan changes it.
+    let provisioners = old.map(|node| choose_provisioner(site, &node.host, state).attempt());
+    let provisioners = collect_all(provisioners)?;
+    Ok(provisioners
+        .iter()
+        .any(|one| matches!(one, Ok(NodeProvisioner::Kubeadm))))
 }
 
 /// Returns the oldest version among the etcd members, or `None` if none reports one.

@@ -298,6 +298,7 @@ mod tests {
             ..ObservedNode::default()
         };
         UpgradeFacts {
+            has_old_kubeadm: false,
             nodes: vec![node(server, true), node(worker, false)],
             etcd: None,
             is_begun: false,

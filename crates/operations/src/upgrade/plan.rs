@@ -45,6 +45,8 @@ pub struct UpgradeFacts {
     pub nodes: Vec<ObservedNode>,
     /// The oldest version among the etcd members, or `None` if etcd can't be queried.
     pub etcd: Option<ReleaseVersion>,
+    /// True if kubeadm upgrades a control plane that is so old that it has stricter rules of skew.
+    pub has_old_kubeadm: bool,
     /// True if an earlier run has left a node half-way, still cordoned.
     pub is_begun: bool,
     /// Other maintenance that is under way on the nodes, one sentence each.
@@ -96,13 +98,21 @@ pub fn plan(
         let mut skipping = Vec::new();
         let next = route.get(index + 1);
         for node in meant.iter_mut().filter(|node| node.chosen) {
-            node.chosen = next.is_none_or(|next| route::stops_at(node, &nodes, version, *next));
+            node.chosen = next.is_none_or(|next| {
+                route::stops_at(node, &nodes, version, *next)
+                    || facts.has_old_kubeadm
+                        && version_skew::is_too_old_for_kubeadm(node.kubelet, *next)
+            });
             if !node.chosen && node.kubelet.minor < version.minor {
                 skipping.push(node.clone());
             }
         }
 
         version_skew::check_skew(version, &meant, options.back)?;
+        let changes_server = |node: &ObservedNode| node.is_control_plane && node.waits_for(version);
+        if facts.has_old_kubeadm && !options.back && meant.iter().any(changes_server) {
+            version_skew::check_kubeadm_skew(version, &meant)?;
+        }
         let waves = waves(&meant, version, options)?;
 
         for (node, _) in nodes

@@ -157,6 +157,31 @@ fn workers_stop_only_where_they_would_get_too_old() {
     }
 }
 
+#[test]
+fn kubeadm_before_1_29_lets_no_worker_skip_a_version() {
+    let (mut facts, options) = long_way(25, 31);
+    facts.has_old_kubeadm = true;
+
+    let visits = visits(&facts, 31, &options).into_iter();
+    let of_worker = visits.filter(|visit| visit.1 == "node7");
+
+    let stops: Vec<_> = of_worker.map(|visit| visit.0).collect();
+    assert_eq!(stops, [26, 27, 30, 31]);
+}
+
+#[test]
+fn a_worker_that_old_kubeadm_would_refuse_stops_the_plan() {
+    let (mut facts, options) = long_way(20, 22);
+    facts.nodes[6].chosen = false;
+    plan(&facts, version(22), &options).expect("Kubernetes itself allows two versions");
+    facts.has_old_kubeadm = true;
+
+    let why = plan(&facts, version(22), &options).expect_err("a refusal");
+
+    let expected = "node7 runs v1.20.0, and kubeadm v1.22.0 accepts no kubelet";
+    assert!(why.message.contains(expected), "{why}");
+}
+
 /// The run is interrupted at four moments for each node: cordoned, with the new API server, with
 /// the new kubelet, and back in service.
 #[test]

@@ -4,13 +4,16 @@ use super::plan::ObservedNode;
 use crate::upgrade_etcd::releases::LEAVES;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_step_engine::OperationError;
-use kopsrun_step_engine::hint::{suggest_command, suggest_options};
+use kopsrun_step_engine::hint::{OperatorHint, suggest_command, suggest_options};
 
 /// Kubernetes' version skew policy, the source of all rules about its minor versions in this file.
 const POLICY: &str = "https://kubernetes.io/releases/version-skew-policy/";
 /// Rows of (the kubelet's minor version from which the row applies, the number of minor versions
 /// that the kubelet may be behind its API servers).
 const BEHIND: [(u32, u32); 2] = [(0, 2), (25, 3)];
+/// The minor version from which `kubeadm upgrade apply` follows that policy. Earlier ones accept
+/// only kubelets of the previous minor version: <https://github.com/kubernetes/kubeadm/issues/2924>.
+pub(super) const KUBEADM_FOLLOWS_POLICY: u32 = 29;
 /// The number of minor versions by which API servers may differ, or one may change at once.
 const MAX_MINOR_SKEW: u32 = 1;
 
@@ -33,6 +36,10 @@ fn rule_for_minor<T: Copy>(table: &[(u32, T)], minor: u32) -> T {
 
 pub(super) fn is_too_old(kubelet: ReleaseVersion, server: ReleaseVersion) -> bool {
     kubelet.minor + rule_for_minor(&BEHIND, kubelet.minor) < server.minor
+}
+
+pub(super) fn is_too_old_for_kubeadm(kubelet: ReleaseVersion, to: ReleaseVersion) -> bool {
+    to.minor < KUBEADM_FOLLOWS_POLICY && kubelet.minor + 1 < to.minor
 }
 
 /// Returns true if the kubelet may use the API server: it is not newer, and not too much older.
@@ -104,11 +111,6 @@ fn servers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), OperationEr
         }
     }
 
-    let oldest = nodes
-        .iter()
-        .filter_map(|node| node.server)
-        .min()
-        .unwrap_or(to);
     // The API servers are upgraded first, so they must work with all kubelets as these are now.
     for node in nodes {
         if is_too_old(node.kubelet, to) {
@@ -116,12 +118,7 @@ fn servers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), OperationEr
                 "the kubelet on {} runs v{}, which is too old for a v{to} API server",
                 node.name, node.kubelet
             ))
-            .hint(
-                suggest_command("upgrade it first", "kopsrun upgrade --to")
-                    .value(&format!("v{oldest}"))
-                    .words("--limit")
-                    .value(&node.name),
-            ));
+            .hint(suggest_catching_up(node, nodes)));
         }
         if !node.chosen && !node.is_control_plane && node.kubelet.minor > to.minor {
             return Err(skew_refusal(format!(
@@ -131,6 +128,32 @@ fn servers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), OperationEr
         }
     }
     Ok(())
+}
+
+/// Checks that kubeadm will upgrade the control plane to `to` with the kubelets as they are.
+pub(super) fn check_kubeadm_skew(
+    to: ReleaseVersion,
+    nodes: &[ObservedNode],
+) -> Result<(), OperationError> {
+    let is_behind = |node: &&ObservedNode| is_too_old_for_kubeadm(node.kubelet, to);
+    let Some(node) = nodes.iter().find(is_behind) else {
+        return Ok(());
+    };
+
+    Err(OperationError::new(format!(
+        "the kubelet on {} runs v{}, and kubeadm v{to} accepts no kubelet that is more than one minor version older",
+        node.name, node.kubelet
+    ))
+    .hint(suggest_catching_up(node, nodes)))
+}
+
+/// Returns the command that upgrades a node to the version of the oldest API server.
+fn suggest_catching_up(node: &ObservedNode, nodes: &[ObservedNode]) -> OperatorHint {
+    let oldest = nodes.iter().filter_map(|node| node.server).min();
+    suggest_command("upgrade it first", "kopsrun upgrade --to")
+        .value(&format!("v{}", oldest.unwrap_or(node.kubelet)))
+        .words("--limit")
+        .value(&node.name)
 }
 
 /// Checks that a kubelet of version `to` is neither too new nor too old for unselected API servers.
