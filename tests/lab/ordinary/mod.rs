@@ -4,4 +4,5 @@ mod balanced;
 mod guide;
 mod jobs;
 mod loopback_members;
+mod old_versions;
 mod public_addresses;
