@@ -41,6 +41,7 @@ mod kubeadm;
 mod kubelet_certificate;
 mod kubernetes;
 mod likeness;
+mod linearizability;
 mod loss_forecast;
 mod matrix;
 mod modules;
