@@ -133,6 +133,28 @@ fn again_runs_what_has_failed_until_the_code_changes() {
 }
 
 #[test]
+fn long_tests_leave_their_last_result_with_the_commit() {
+    let project = SampleProject::new();
+    let list_results = || {
+        let list = "grep \" $(git rev-parse --short=12 HEAD) 2...-..-..$\" tests/long-results.txt";
+        let script = format!("{list} | cut -d' ' -f2,3 | xargs");
+        let output = project.shell(&script).output().expect("bash");
+        String::from_utf8_lossy(&output.stdout).trim().to_owned()
+    };
+
+    project.assert_runs("SHARD=1/2", "test-long", 0, "both");
+    project.write("notes/long", "");
+    project.assert_runs("SHARD=2/2", "test-long", 1, "long long_too");
+    assert_eq!(list_results(), "both passed long failed long_too passed");
+
+    fs::remove_file(project.path().join("notes/long")).expect("removed");
+    project.assert_runs("AGAIN=1", "test-long", 0, "long");
+    project.write("notes/both", "");
+    project.assert_runs("", "test-full", 1, "both full small");
+    assert_eq!(list_results(), "both passed long passed long_too passed");
+}
+
+#[test]
 fn results_of_code_that_changed_during_the_run_do_not_count() {
     let project = SampleProject::new();
     project.write("notes/small-edits", "");

@@ -1,4 +1,4 @@
-//! docs/layouts.md is the table. `INSTA_UPDATE=always` rewrites it.
+//! docs/layouts.md is the table, as far as `make test-long` has seen it. `INSTA_UPDATE=always` rewrites it.
 
 use super::cells::{OPERATIONS, QuirkOperation};
 use super::table::ROWS;
@@ -10,14 +10,15 @@ use std::path::Path;
 use std::process::Command;
 
 const INTRODUCTION: &str = "\
-# Supported etcd layouts
+# Supported layouts and versions
 
-<!-- Generated from tests/lab/quirks/table.rs. -->
+<!-- Generated from tests/lab/quirks/table.rs and tests/long-results.txt. -->
 
 Look up how your etcd is set up. Each row is a real cluster in the [lab](../lab/README.md), and `make test-long` runs each operation on it.
 
 - **works**: the command succeeds. Afterwards every member serves the right data from the right place, under its old name and URLs.
 - **refused**: the plan stops and names the cause. Nothing is changed.
+- **not seen**: that row's test has no recorded pass. The last column has the date and the commit of its last recorded run.
 
 The control plane and the kubelet need their usual names, such as `kube-apiserver.service` or `/etc/kubernetes/manifests/kube-apiserver.yaml`.
 With another name, or a copy beside the manifest, backups work. But that node is not upgraded, removed or copied, and such a control plane is
@@ -26,6 +27,68 @@ not stopped for a restore. `kopsrun doctor` says what it has recognised on your 
 | column | command |
 |---|---|
 ";
+
+const OLD_CLUSTERS: &str = "
+## Old Kubernetes versions
+
+kubeadm has made these clusters [as their time made them](../lab/README.md#old-clusters), with three control-plane nodes and a worker. The daily
+jobs are `doctor`, a backup and its drill, `restore etcd`, `replace-node` of a worker and of a control-plane node, `certs renew` and `patch`.
+No test has 1.26 to 1.28.
+
+| cluster | job | result | last run |
+|---|---|---|---|
+";
+
+/// The tests of `ordinary::old_versions`, each with the first two cells of its row.
+const OLD_TESTS: [(&str, &str); 5] = [
+    (
+        "daily_jobs_work_on_1_20",
+        "1.20 with Docker | the daily jobs",
+    ),
+    ("daily_jobs_work_on_1_23", "1.23 | the daily jobs"),
+    ("daily_jobs_work_on_1_29", "1.29 | the daily jobs"),
+    (
+        "one_upgrade_goes_from_1_20_to_1_25",
+        "1.20 with Docker | the [steps by hand](upgrades.md#from-docker-to-containerd), then one `upgrade` to 1.25",
+    ),
+    (
+        "one_upgrade_goes_from_1_29_to_1_34",
+        "1.29 | one `upgrade` to 1.34",
+    ),
+];
+
+/// The last run of a long test.
+struct LongTestRun {
+    has_passed: bool,
+    /// When it was, for the page.
+    summary: String,
+}
+
+impl LongTestRun {
+    /// Finds a test of the lab in the text of tests/long-results.txt.
+    fn find(results: &str, test: &str) -> Self {
+        let start = format!("kopsrun::lab {test} ");
+        let line = results.lines().find_map(|line| line.strip_prefix(&start));
+        match Vec::from_iter(line.unwrap_or_default().split(' '))[..] {
+            [result, commit, date] => Self {
+                has_passed: result == "passed",
+                summary: format!("{result} {date}, `{commit}`"),
+            },
+            _ => Self {
+                has_passed: false,
+                summary: "none".to_owned(),
+            },
+        }
+    }
+
+    fn show_cell(&self, expected: &'static str) -> &'static str {
+        if self.has_passed {
+            expected
+        } else {
+            "not seen"
+        }
+    }
+}
 
 fn describe(operation: QuirkOperation) -> &'static str {
     match operation {
@@ -42,19 +105,35 @@ fn describe(operation: QuirkOperation) -> &'static str {
     }
 }
 
-fn render_page(sentences: &BTreeMap<&str, &str>) -> Result<String, std::fmt::Error> {
+fn render_page(sentences: &BTreeMap<&str, &str>, results: &str) -> Result<String, std::fmt::Error> {
     let mut page = INTRODUCTION.to_owned();
     for operation in OPERATIONS {
         writeln!(page, "| {} | {} |", operation.name(), describe(operation))?;
     }
     let columns = OPERATIONS.map(QuirkOperation::name).join(" | ");
-    writeln!(page, "\n## Layouts\n\n| layout | description | {columns} |")?;
-    writeln!(page, "|---|---|{}", "---|".repeat(OPERATIONS.len()))?;
+    writeln!(
+        page,
+        "\n## Layouts\n\n| layout | description | {columns} | last run |"
+    )?;
+    writeln!(page, "|---|---|---|{}", "---|".repeat(OPERATIONS.len()))?;
     for (name, row) in ROWS {
+        let run = LongTestRun::find(results, &format!("quirks::table::{name}"));
         let name = name.replace('_', "-");
         let sentence = row.sentence.unwrap_or_else(|| sentences[name.as_str()]);
         let cells = OPERATIONS.map(|one| row.refusal(one).map_or("works", |_| "**refused**"));
-        writeln!(page, "| `{name}` | {sentence} | {} |", cells.join(" | "))?;
+        let cells = cells.map(|cell| run.show_cell(cell)).join(" | ");
+        writeln!(
+            page,
+            "| `{name}` | {sentence} | {cells} | {} |",
+            run.summary
+        )?;
+    }
+
+    page += OLD_CLUSTERS;
+    for (test, cells) in OLD_TESTS {
+        let run = LongTestRun::find(results, &format!("ordinary::old_versions::{test}"));
+        let result = run.show_cell("works");
+        writeln!(page, "| {cells} | {result} | {} |", run.summary)?;
     }
     Ok(page)
 }
@@ -69,7 +148,8 @@ fn the_page_of_layouts_shows_the_table() {
         let has_row = ROWS.iter().any(|(_, row)| row.has(quirk));
         assert!(has_row, "the quirk {quirk} has no row");
     }
-    let page = render_page(&sentences).expect("a string");
+    let results = fs::read_to_string(root.join("tests/long-results.txt")).expect("the results");
+    let page = render_page(&sentences, &results).expect("a string");
     let path = root.join("docs/layouts.md");
     if std::env::var("INSTA_UPDATE").is_ok_and(|value| value == "always") {
         fs::write(&path, &page).expect("written");
