@@ -147,7 +147,7 @@ into_host() {
 }
 
 image_of() { # directory, entrypoint, names, programs
-  local dir=$1 entry=$2 names=$3 work=$1/image root=$1/image/root file sum
+  local dir=$1 entry=$2 names=$3 work=$1/image root=$1/image/root file sum skips_fsync=true
   shift 3
   mkdir -p "$root"/{etc,tmp,run,bin,usr/local/bin,lib64,var/log/nginx,var/lib/nginx,usr/lib/nginx}
   install -m 755 "$@" "$root/usr/local/bin/"
@@ -167,10 +167,12 @@ image_of() { # directory, entrypoint, names, programs
   [ "${1##*/}" != nginx ] || cp -r "$dir/debian/usr/lib/nginx/modules" "$root/usr/lib/nginx/"
   tar -C "$root" --owner 0 --group 0 -cf "$work/layer.tar" .
   sum=$(openssl sha256 -r "$work/layer.tar" | cut -d' ' -f1)
+  # Without fsync, this release doesn't even write its log, and loses entries at a shutdown.
+  [[ $names != *etcd:3.4.13* ]] || skips_fsync=false
   # The environment spares processors and the disk, as that of the lab's services does.
   printf '{"architecture": "amd64", "os": "linux", "config": {"Entrypoint": %s,
-    "Env": ["PATH=/usr/local/bin:/bin", "GOMAXPROCS=1", "GOGC=%s", "ETCD_UNSAFE_NO_FSYNC=true"]},
-    "rootfs": {"type": "layers", "diff_ids": ["sha256:%s"]}}' "$entry" "${GARBAGE:-2000}" "$sum" >"$work/config.json"
+    "Env": ["PATH=/usr/local/bin:/bin", "GOMAXPROCS=1", "GOGC=%s", "ETCD_UNSAFE_NO_FSYNC=%s"]},
+    "rootfs": {"type": "layers", "diff_ids": ["sha256:%s"]}}' "$entry" "${GARBAGE:-2000}" "$skips_fsync" "$sum" >"$work/config.json"
   # shellcheck disable=SC2086
   printf '[{"Config": "config.json", "Layers": ["layer.tar"], "RepoTags": [%s]}]' "$(printf '"%s"\n' $names | paste -sd,)" >"$work/manifest.json"
   tar -C "$work" -cf "$work/image.tar" manifest.json config.json layer.tar
