@@ -12,6 +12,26 @@ use serde_json::{Value as Json, json};
 
 const MAX_TEXT_LENGTH: usize = 300;
 
+/// The flags that kubeadm sets to 0 before 1.22 or 1.23, to close the ports without TLS. Kubernetes
+/// 1.24 has removed both the ports and the flags. Each has its place in the ClusterConfiguration.
+pub const CLOSED_PORTS: [(ComponentKind, &str, &str); 3] = [
+    (
+        ComponentKind::ApiServer,
+        "insecure-port",
+        "/apiServer/extraArgs/insecure-port",
+    ),
+    (
+        ComponentKind::ControllerManager,
+        "port",
+        "/controllerManager/extraArgs/port",
+    ),
+    (
+        ComponentKind::Scheduler,
+        "port",
+        "/scheduler/extraArgs/port",
+    ),
+];
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingChange {
     pub kind: ComponentKind,
@@ -34,6 +54,12 @@ pub struct ComponentDocuments<'a> {
 fn is_same(setting: &SettingDifference, all: &SettingMap, value: &Json) -> bool {
     let other = all.get(&setting.path).unwrap_or(&Json::Null);
     settings::is_same(&setting.name(), other, value)
+}
+
+fn is_closed_port(kind: ComponentKind, setting: &SettingDifference) -> bool {
+    let mut flags = CLOSED_PORTS.iter();
+    flags.any(|(owner, name, _)| *owner == kind && setting.path == [FLAG, name])
+        && to_text(&setting.from) == "0"
 }
 
 /// Returns the changes that a static pod manifest needs. `section` is the component's part of the
@@ -61,7 +87,8 @@ pub(crate) fn compare_manifest(
                 group => group == MOUNT || group == VARIABLE,
             };
         let is_edit = !is_declared && !is_added;
-        (is_same_release || !is_edit || !setting.from.is_null()).then_some(SettingChange {
+        let is_default = setting.from.is_null() || is_closed_port(kind, &setting);
+        (is_same_release || !is_edit || !is_default).then_some(SettingChange {
             kind,
             setting,
             is_edit,
@@ -321,6 +348,15 @@ mod tests {
         let edits = found.iter().filter(|change| change.is_edit);
         let texts: Vec<_> = edits.map(SettingChange::describe).collect();
         texts.join("; ").replace("kube-apiserver has ", "")
+    }
+
+    /// An upgrade that fails after it has installed the next kubeadm must be able to go on.
+    #[test]
+    fn the_closed_port_of_an_earlier_kubeadm_is_no_edit() {
+        let edits = |flag: &str| edits("args", json!([flag]), "v1.34.3");
+
+        assert_eq!(edits("--insecure-port=0"), "");
+        assert_eq!(edits("--insecure-port=8080"), "--insecure-port=8080");
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use super::kubernetes_change::UpgradeTarget;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::machine::ComponentKind;
-use kopsrun_facts::configuration::changes::SettingChange;
+use kopsrun_facts::configuration::changes::{CLOSED_PORTS, SettingChange};
 use kopsrun_facts::configuration::documents::DocumentKind;
 use kopsrun_facts::configuration::{advise_keeping, group_by_text};
 use kopsrun_facts::encryption;
@@ -20,26 +20,6 @@ const MAX_SHOWN: usize = 30;
 /// part of the settings.
 pub(crate) const EDITS_IN_THE_WAY: &str =
     "kubeadm would undo changes that were made by hand on the nodes";
-
-/// The flags with which kubeadm before 1.23 closes the ports without TLS, and their places in the
-/// ClusterConfiguration. Kubernetes 1.24 has removed both the ports and the flags.
-const CLOSED_PORTS: [(ComponentKind, &str, &str); 3] = [
-    (
-        ComponentKind::ApiServer,
-        "--insecure-port=0",
-        "/apiServer/extraArgs/insecure-port",
-    ),
-    (
-        ComponentKind::ControllerManager,
-        "--port=0",
-        "/controllerManager/extraArgs/port",
-    ),
-    (
-        ComponentKind::Scheduler,
-        "--port=0",
-        "/scheduler/extraArgs/port",
-    ),
-];
 
 /// A preview of the files that kubeadm will write.
 #[derive(Default)]
@@ -63,19 +43,20 @@ impl KubeadmOutlook {
             return Ok(manifests);
         }
 
-        for (kind, flag, pointer) in CLOSED_PORTS {
+        for (kind, name, pointer) in CLOSED_PORTS {
+            let flag = format!("--{name}=0");
             let pods = manifests
                 .values_mut()
                 .filter_map(|pods| pods.get_mut(&kind));
             let commands = pods.filter_map(|pod| pod.pointer_mut("/spec/containers/0/command"));
             for command in commands.filter_map(Json::as_array_mut) {
                 // kubeadm keeps a flag that the operator has configured, and the trial must fail.
-                if command.iter().any(|word| word == flag)
+                if command.iter().any(|word| word == &flag)
                     && state
                         .kubeadm_setting(DocumentKind::Cluster, pointer)?
                         .is_null()
                 {
-                    command.retain(|word| word != flag);
+                    command.retain(|word| word != &flag);
                 }
             }
         }
@@ -168,7 +149,9 @@ mod tests {
     use serde_json::json;
 
     fn is_flag_tried(version: &str, configured: Json) -> bool {
-        let (kind, flag, pointer) = CLOSED_PORTS[0];
+        let kind = ComponentKind::ApiServer;
+        let flag = "--insecure-port=0";
+        let pointer = "/apiServer/extraArgs/insecure-port";
         let pod = json!({ "spec": { "containers": [{ "command": ["kube-apiserver", flag] }] } });
         let outlook = KubeadmOutlook {
             notes: Vec::new(),
