@@ -26,7 +26,7 @@ has_built_sources() { is_built "${EMPTY_VERSIONS%% *}"; }
 has_old_sources() { is_old "${EMPTY_VERSIONS%% *}"; }
 
 fetch_sources_once() {
-  fetch_etcd_once "$EMPTY_ETCD"
+  each fetch_etcd_once "$EMPTY_ETCD" 35
   [ ! -d "$(sources_store)" ] || return 0
   [ -x /usr/bin/gpg-agent ] && [ -x /usr/sbin/iptables ] || install_packages gpg gpg-agent iptables
   fetch_kubernetes_once
@@ -174,6 +174,8 @@ fill_registry() { # directory
   # The published image has the module built in.
   image_of "$1" '["nginx", "-g", "daemon off; load_module /usr/lib/nginx/modules/ngx_stream_module.so;"]' docker.io/library/nginx:1 "$debian/usr/sbin/nginx"
   image_of "$1" '[]' "registry.k8s.io/etcd:$(etcd_tag "$EMPTY_ETCD")" "$STORE/etcd/$EMPTY_ETCD"/etcd*
+  # A stand-in: without a tag in its configuration, each kubeadm pulls its own etcd, also if it doesn't upgrade etcd.
+  [ "$EMPTY_ETCD" != 3.4.13 ] || image_of "$1" '[]' "$(list_images etcd:3.5)" "$STORE"/etcd/35/etcd*
   # A stand-in: the one CoreDNS that can be had, under the names that each kubeadm asks for. kubeadm upgrades none that is newer than itself.
   name=$(list_images coredns)
   if has_built_sources; then
