@@ -230,14 +230,26 @@ impl NodeRoute {
         Some(match () {
             () if self.has_balancer => format!("local load balancer → {behind}"),
             () if self.has_unknown_balancer(site) => "local load balancer → unknown".to_owned(),
-            () if is_loopback(host) || is_loopback(&behind) || behind == self.host => {
-                "on the node itself".to_owned()
-            }
+            () if self.stays_on_node(site) => "on the node itself".to_owned(),
             () if self.is_external(site) => {
                 format!("{host} (external load balancer or virtual IP)")
             }
             () => format!("{host} = {behind}"),
         })
+    }
+
+    /// Returns true if the kubelet connects only to its own node, and to no known balancer there.
+    pub fn stays_on_node(&self, site: &ClusterSite) -> bool {
+        let is_own = |address: &String| {
+            is_loopback(address)
+                || find_control_plane_at(site, address).as_ref() == Some(&self.host)
+        };
+        let names_loopback = self
+            .kubelet
+            .as_ref()
+            .is_some_and(|(host, _)| is_loopback(host));
+        let leads_here = !self.targets.is_empty() && self.targets.iter().all(is_own);
+        !self.has_balancer && (names_loopback || leads_here)
     }
 
     /// Returns true if the kubelet connects to localhost, although the node has no API server and

@@ -56,6 +56,7 @@ pub(super) fn check(
     PlanChecks::default()
         .and(&notes)
         .and(&refuse_pod_security_policy(targets, goal, state))
+        .and(&refuse_shared_endpoint(site, targets, goal, state))
         .finish()?;
 
     let mut notes = notes?;
@@ -90,6 +91,10 @@ fn list_version_notes(
             pods that select or tolerate only the old name no longer start on control-plane nodes".to_owned());
     }
 
+    if list_crossing(targets, 31, goal).any(|one| one.provisioner == NodeProvisioner::Kubeadm) {
+        notes.push("from 1.31 on, the kubelet of a control-plane node uses that node's own API server, because it starts no pod with one of 1.30".to_owned());
+    }
+
     if goal.minor > machine_rules::NEWEST_KNOWN_MINOR {
         notes.push(format!(
             "NOT ALL CHECKED: this kopsrun knows the rules of Kubernetes up to 1.{}; read the urgent upgrade notes of each later version",
@@ -97,6 +102,41 @@ fn list_version_notes(
         ));
     }
     notes
+}
+
+/// Refuses if a kubelet of 1.31 could meet another node's API server of 1.30, with which it starts
+/// no pod. kubeadm's step file and kubespray prevent that themselves.
+/// <https://github.com/kubernetes/kubernetes/issues/127316>
+fn refuse_shared_endpoint(
+    site: &ClusterSite,
+    targets: &BTreeMap<String, UpgradeTarget>,
+    goal: ReleaseVersion,
+    state: &ClusterState,
+) -> PlanResult<()> {
+    if groups::control_plane_hosts(site).len() < 2 {
+        return Ok(());
+    }
+
+    let by_hand = list_crossing(targets, 31, goal).filter(|target| {
+        matches!(
+            target.provisioner,
+            NodeProvisioner::Binaries | NodeProvisioner::Own(_)
+        )
+    });
+    let routes = collect_all(by_hand.map(|target| state.host(&target.node.host).route()))?;
+    let Some(route) = routes.iter().find(|route| !route.stays_on_node(site)) else {
+        return Ok(());
+    };
+
+    Err(OperationError::new(format!(
+        "the kubelet on {} may use the API server of another node, and a kubelet of 1.31 starts no pod with one of 1.30",
+        route.host
+    ))
+    .hint(format!(
+        "on each control-plane node, set the server in {} to that node's own address, and restart the kubelet",
+        route.kubeconfig
+    ))
+    .into())
 }
 
 /// Refuses if an API server would get the admission plugin that 1.25 has removed.
@@ -362,13 +402,45 @@ mod tests {
     }
 
     #[test]
+    fn binaries_reach_1_31_only_with_kubelets_that_use_their_own_node() {
+        let cluster = PlantedState::load_cluster("units-healthy");
+        let mut targets = make_old_targets("1.30.3");
+        for target in targets.values_mut() {
+            target.provisioner = NodeProvisioner::Binaries;
+        }
+        let plant_endpoint = |address: &str| {
+            let mut state = PlantedState::new(&cluster.cx);
+            for host in targets.keys() {
+                let route = json!({
+                    "host": host, "kubeconfig": "/etc/kubernetes/kubelet.conf", "kubelet": [address, 6443], "targets": [address],
+                    "has_balancer": false, "servers": [], "restart_due": false, "holder": null, "held": [],
+                });
+                state.plant(&["hosts", host, "route"], route);
+            }
+            state
+        };
+        let check = |state: &ClusterState| {
+            refuse_shared_endpoint(&cluster.cx.site, &targets, parse_version("1.31.4"), state)
+        };
+
+        plant_endpoint("127.0.0.1").result(check);
+        let text = plant_endpoint("10.99.0.251").refusal(check);
+
+        assert!(
+            text.contains("may use the API server of another node"),
+            "{text}"
+        );
+    }
+
+    #[test]
     fn notes_are_for_the_versions_that_an_upgrade_reaches() {
         let list_notes =
             |from, to| list_version_notes(&make_old_targets(from), parse_version(to)).concat();
 
         assert!(list_notes("1.23.6", "1.25.3").contains("node-role.kubernetes.io/master"));
         assert_eq!(list_notes("1.20.3", "1.23.6"), "");
-        assert_eq!(list_notes("1.24.3", "1.37.2"), "");
+        assert!(list_notes("1.30.3", "1.31.4").contains("own API server"));
+        assert_eq!(list_notes("1.31.4", "1.37.2"), "");
         assert!(list_notes("1.37.2", "1.38.0").contains("up to 1.37"));
     }
 
