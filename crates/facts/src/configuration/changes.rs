@@ -59,7 +59,7 @@ fn is_same(setting: &SettingDifference, all: &SettingMap, value: &Json) -> bool 
 fn is_closed_port(kind: ComponentKind, setting: &SettingDifference) -> bool {
     let mut flags = CLOSED_PORTS.iter();
     flags.any(|(owner, name, _)| *owner == kind && setting.path == [FLAG, name])
-        && to_text(&setting.from) == "0"
+        && setting.from == json!(["0"])
 }
 
 /// Returns the changes that a static pod manifest needs. `section` is the component's part of the

@@ -415,7 +415,7 @@ mod tests {
                     "host": host, "kubeconfig": "/etc/kubernetes/kubelet.conf", "kubelet": [address, 6443], "targets": [address],
                     "has_balancer": false, "servers": [], "restart_due": false, "holder": null, "held": [],
                 });
-                state.plant(&["hosts", host, "route"], route);
+                state.plant_json(&["hosts", host, "route"], route);
             }
             state
         };
