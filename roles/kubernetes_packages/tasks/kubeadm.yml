@@ -19,6 +19,10 @@
     kubernetes_without_proxy: "{{ ['sh', '-c', kopsrun_without_proxy ~ '; exec \"$@\"', 'sh'] if kubernetes_prepared.stat.exists else [] }}"
   register: kubernetes_upgrade
   failed_when: false
+  # Before it changes anything, kubeadm gives a pod 15 seconds. A kubelet whose API server has just restarted may need a minute to see it.
+  until: "'[ERROR CreateJob]' not in (kubernetes_upgrade.stderr | default(''))"
+  retries: 5
+  delay: 1
 
 # kubeadm prints its error last, after many lines of warnings.
 - name: Check the result of kubeadm upgrade
