@@ -18,7 +18,7 @@ Look up how your etcd is set up. Each row is a real cluster in the [lab](../lab/
 
 - **works**: the command succeeds. Afterwards every member serves the right data from the right place, under its old name and URLs.
 - **refused**: the plan stops and names the cause. Nothing is changed.
-- **not seen**: that row's test has no recorded pass. The last column has the date and the commit of its last recorded run.
+- **not seen**: it should work, or be refused, but that row's test has no recorded pass. The last column has the date and the commit of its last recorded run.
 
 The control plane and the kubelet need their usual names, such as `kube-apiserver.service` or `/etc/kubernetes/manifests/kube-apiserver.yaml`.
 With another name, or a copy beside the manifest, backups work. But that node is not upgraded, removed or copied, and such a control plane is
@@ -81,11 +81,12 @@ impl LongTestRun {
         }
     }
 
-    fn show_cell(&self, expected: &'static str) -> &'static str {
-        if self.has_passed {
-            expected
-        } else {
-            "not seen"
+    fn show_cell(&self, is_refused: bool) -> &'static str {
+        match (self.has_passed, is_refused) {
+            (true, false) => "works",
+            (true, true) => "**refused**",
+            (false, false) => "not seen",
+            (false, true) => "**refusal** not seen",
         }
     }
 }
@@ -120,8 +121,8 @@ fn render_page(sentences: &BTreeMap<&str, &str>, results: &str) -> Result<String
         let run = LongTestRun::find(results, &format!("quirks::table::{name}"));
         let name = name.replace('_', "-");
         let sentence = row.sentence.unwrap_or_else(|| sentences[name.as_str()]);
-        let cells = OPERATIONS.map(|one| row.refusal(one).map_or("works", |_| "**refused**"));
-        let cells = cells.map(|cell| run.show_cell(cell)).join(" | ");
+        let cells = OPERATIONS.map(|one| run.show_cell(row.refusal(one).is_some()));
+        let cells = cells.join(" | ");
         writeln!(
             page,
             "| `{name}` | {sentence} | {cells} | {} |",
@@ -132,7 +133,7 @@ fn render_page(sentences: &BTreeMap<&str, &str>, results: &str) -> Result<String
     page += OLD_CLUSTERS;
     for (test, cells) in OLD_TESTS {
         let run = LongTestRun::find(results, &format!("ordinary::old_versions::{test}"));
-        let result = run.show_cell("works");
+        let result = run.show_cell(false);
         writeln!(page, "| {cells} | {result} | {} |", run.summary)?;
     }
     Ok(page)
