@@ -24,11 +24,9 @@ use std::sync::OnceLock;
 pub(super) const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 /// The API paths and resources that can give access to the Secrets of a namespace. Owners come
 /// before the resources that they own.
-const WAYS_IN: [(&str, &str); 10] = [
+const WAYS_IN: [(&str, &str); 9] = [
     (RBAC, "rolebindings"),
     ("/apis/batch/v1", "cronjobs"),
-    // Kubernetes 1.20 serves only this API version of them.
-    ("/apis/batch/v1beta1", "cronjobs"),
     ("/apis/apps/v1", "deployments"),
     ("/apis/apps/v1", "statefulsets"),
     ("/apis/apps/v1", "daemonsets"),
@@ -140,7 +138,15 @@ fn check_namespace(
     decisions: &ObjectDecisions,
     state: &ClusterState,
 ) -> PlanResult<()> {
-    let paths = WAYS_IN.map(|(api, resource)| format_list_path(api, resource, namespace));
+    let mut served = state.served_resources()?.iter();
+    let has_cron_jobs = served.any(|one| one.api_version == "batch/v1" && one.plural == "cronjobs");
+    let paths = WAYS_IN.map(|(api, resource)| match resource {
+        // Kubernetes 1.20 serves only this API version of them.
+        "cronjobs" if !has_cron_jobs => {
+            format_list_path("/apis/batch/v1beta1", resource, namespace)
+        }
+        _ => format_list_path(api, resource, namespace),
+    });
     let lists = collect_all(paths.iter().map(|path| state.objects_at(path)))?;
     let live = WAYS_IN
         .iter()

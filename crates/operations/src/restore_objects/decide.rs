@@ -226,13 +226,8 @@ impl ObjectDecisions {
         }
 
         let mut foreign = Vec::new();
-        let mut seen = BTreeSet::new();
         for (resource, object) in live {
             let metadata = &object["metadata"];
-            // An object is listed once for each API version that serves it.
-            if !seen.insert((resource, metadata["name"].as_str())) {
-                continue;
-            }
             let is_owned = items(&metadata["ownerReferences"])
                 .any(|owner| owners.contains(&owner["uid"].as_str()));
             if !is_owned && !restored.contains(&metadata["uid"].as_str()) {
