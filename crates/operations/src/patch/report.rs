@@ -46,7 +46,9 @@ pub(super) fn find_unfinished_report(
     cx: &RunContext,
 ) -> Result<BTreeMap<String, PatchedHost>, OperationError> {
     let since = Timestamp::now() - SignedDuration::from_hours(30 * 24);
-    let tries = cx.list_tries(&[super::COMMAND], since)?;
+    let mut tries = cx.list_tries(&[super::COMMAND], since)?;
+    // A resumed run goes by its own boot IDs, or it would reboot what a later run has finished.
+    tries.sort_by_key(|run| run.meta.id != cx.run.id());
     let written = tries.into_iter().find_map(|run| {
         let hosts = read_intent::<BTreeMap<String, PatchedHost>>(&cx.site, &run.meta.id, FILE);
         Some((hosts.transpose()?, run))
@@ -129,5 +131,38 @@ impl PatchedHost {
             )
         }));
         parts.join(", ")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kopsrun_journal::{RecordedRun, RunMeta};
+    use kopsrun_step_engine::RunMode;
+    use kopsrun_step_engine::test_cluster::TestCluster;
+    use std::sync::Arc;
+
+    #[test]
+    fn a_resumed_run_goes_by_its_own_report() {
+        let cluster = TestCluster::new();
+        let site = &cluster.cx.site;
+        let begin_run = |boot_id: &str| {
+            let meta = RunMeta::new(crate::patch::COMMAND, &[], Vec::new());
+            let run = RecordedRun::create(&site.runs, meta, None).expect("a run");
+            let host = PatchedHost {
+                boot_id_before: boot_id.to_owned(),
+                ..PatchedHost::default()
+            };
+            let report = serde_json::json!({ "node4": host }).to_string();
+            run.write_file(FILE, report.as_bytes()).expect("written");
+            let run = Arc::new(run);
+            RunContext::new(site.clone(), run, RunMode::default(), Default::default())
+        };
+
+        let runs = ["first", "second"].map(begin_run);
+
+        let found = runs.map(|cx| find_unfinished_report(&cx).expect("a report"));
+        assert_eq!(found[0]["node4"].boot_id_before, "first");
+        assert_eq!(found[1]["node4"].boot_id_before, "second");
     }
 }
