@@ -55,6 +55,7 @@ impl<'a> From<&'a TemplateNode> for NodeSoftware<'a> {
             summary: _,
             kubeconfig,
             runtime,
+            has_dockershim: _,
             kubeadm,
             etcd_pod,
             swaps,

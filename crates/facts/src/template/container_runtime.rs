@@ -1,6 +1,7 @@
 //! The components, configuration files and programs of each container runtime.
 
-use kopsrun_cluster::kube::{Node, system_info};
+use kopsrun_cluster::ReleaseVersion;
+use kopsrun_cluster::kube::{Node, kubelet_version, system_info};
 use kopsrun_cluster::machine::ComponentKind;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -94,6 +95,15 @@ impl ContainerRuntime {
             _ => None,
         }
     }
+}
+
+/// Returns true if the node's kubelet talks to Docker itself, which it can before 1.24. `has_flag`
+/// says whether the kubelet has the flag of that name.
+pub fn uses_dockershim(node: &Node, has_flag: impl Fn(&str) -> bool) -> bool {
+    let version = ReleaseVersion::parse(kubelet_version(node).use_with_cross_check());
+    ContainerRuntime::of_node(node) == Some(ContainerRuntime::Docker)
+        && version.is_some_and(|version| version.minor < 24)
+        && !has_flag("container-runtime-endpoint")
 }
 
 /// Returns true if `path` is one of [`OF_THE_MACHINE`], is inside one, or is a parent of one.

@@ -3,7 +3,7 @@
 //! installed.
 
 use super::container_runtime::{
-    ContainerRuntime, belongs_to_machine, list_paths, list_shims, list_words,
+    ContainerRuntime, belongs_to_machine, list_paths, list_shims, list_words, uses_dockershim,
 };
 use super::node_system::{NodeSystem, ProgramCheck, SystemQuery};
 use super::settings_summary::{SettingsSummary, record_kubeconfig};
@@ -88,6 +88,9 @@ pub struct TemplateNode {
     pub kubeconfig: String,
     /// The container runtime, or `None` if it is unknown.
     pub runtime: Option<ContainerRuntime>,
+    /// True if the kubelet talks to Docker without CRI.
+    #[serde(default)]
+    pub has_dockershim: bool,
     /// True if kubeadm has set up the node.
     pub kubeadm: bool,
     /// True if the node's etcd member is a static pod.
@@ -246,6 +249,10 @@ impl TemplateNode {
             withheld,
             system,
             runtime,
+            has_dockershim: uses_dockershim(node, |flag| {
+                let kubelet = machine.component(ComponentKind::Kubelet);
+                kubelet.is_some_and(|kubelet| kubelet.config.flag(flag).is_some())
+            }),
             swaps: machine.kernel().has_swap,
             kubeconfig_path,
             files,

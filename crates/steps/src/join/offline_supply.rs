@@ -68,9 +68,7 @@ impl JoinContext {
     /// The machine can't get the sandbox image, without which no pod starts.
     pub(super) async fn provide_images(&self, new_node: &NewNode) -> Result<(), OperationError> {
         // With dockershim, the kubelet's flags name the sandbox image, and kubeadm writes those later.
-        let mut units = self.peer.units.iter();
-        let has_cri_dockerd = units.any(|unit| unit.starts_with("cri-docker"));
-        if self.peer.runtime == Some(ContainerRuntime::Docker) && !has_cri_dockerd {
+        if self.peer.has_dockershim {
             return Ok(());
         }
 
