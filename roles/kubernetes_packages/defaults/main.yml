@@ -11,6 +11,8 @@ kubernetes_renews_certificates: true
 kubeadm_ignore_preflight_errors: []
 # kopsrun sets this: phases of `kubeadm upgrade` that would undo what the operator has done to an add-on.
 kubernetes_skipped_phases: []
+# kopsrun sets this: by host, the kubelet's `kubeconfig` and the `url` of the API server that it must use from now on.
+kopsrun_kubelet_servers: {}
 # Where control-plane manifests are saved by version, for a rollback.
 kubernetes_kept: /var/lib/kopsrun/kubernetes
 

@@ -238,8 +238,15 @@ impl NodeRoute {
         })
     }
 
+    /// Returns true if the kubelet connects only to the API server of its own node, which listens at
+    /// `api_port`. At another port of the node there may be a load balancer.
+    pub fn uses_own_server(&self, site: &ClusterSite, api_port: u16) -> bool {
+        let mut ports = self.kubelet.iter().map(|(_, port)| *port);
+        self.stays_on_node(site) && ports.all(|port| port == api_port)
+    }
+
     /// Returns true if the kubelet connects only to its own node, and to no known balancer there.
-    pub fn stays_on_node(&self, site: &ClusterSite) -> bool {
+    fn stays_on_node(&self, site: &ClusterSite) -> bool {
         let is_own = |address: &String| {
             is_loopback(address)
                 || find_control_plane_at(site, address).as_ref() == Some(&self.host)

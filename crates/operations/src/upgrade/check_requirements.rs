@@ -2,20 +2,25 @@
 //! drained. The rules are in `machine_rules`. No I/O.
 
 use super::kubernetes_change::UpgradeTarget;
+use super::provisioner::KubeletServer;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::system_info;
 use kopsrun_cluster::machine::ComponentKind;
+use kopsrun_facts::api_route::NodeRoute;
 use kopsrun_facts::configuration::documents::DocumentKind;
 use kopsrun_facts::kubelet_setup::KubeletSetup;
 use kopsrun_facts::machine::check_node_layout;
+use kopsrun_facts::template::container_runtime::uses_dockershim;
 use kopsrun_state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::hint::suggest_options;
 use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationError, groups, variables};
 use kopsrun_steps::machine_rules::{self, KubeletMachine};
 use kopsrun_steps::provisioner::NodeProvisioner;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 const POD_INFRA: &str = "pod-infra-container-image";
 /// The flags that kubeadm removes from those that it has written, and the only minor version of
@@ -57,6 +62,7 @@ pub(super) fn check(
         .and(&notes)
         .and(&refuse_pod_security_policy(targets, goal, state))
         .and(&refuse_shared_endpoint(site, targets, goal, state))
+        .and(&refuse_early_cgroup_setting(targets, route, state))
         .finish()?;
 
     let mut notes = notes?;
@@ -68,12 +74,12 @@ pub(super) fn check(
 }
 
 /// Lists the control-plane nodes that go from below this minor version to `goal`, which has it.
-fn list_crossing(
-    targets: &BTreeMap<String, UpgradeTarget>,
+fn list_crossing<'a>(
+    targets: impl Iterator<Item = &'a UpgradeTarget>,
     minor: u32,
     goal: ReleaseVersion,
-) -> impl Iterator<Item = &UpgradeTarget> {
-    targets.values().filter(move |target| {
+) -> impl Iterator<Item = &'a UpgradeTarget> {
+    targets.filter(move |target| {
         target.node.is_control_plane && target.before.minor < minor && minor <= goal.minor
     })
 }
@@ -85,14 +91,10 @@ fn list_version_notes(
 ) -> Vec<String> {
     let mut notes = Vec::new();
     // https://github.com/kubernetes/kubernetes/blob/master/CHANGELOG/CHANGELOG-1.24.md#urgent-upgrade-notes
-    if list_crossing(targets, 24, goal).next().is_some() {
+    if list_crossing(targets.values(), 24, goal).next().is_some() {
         notes.push("from 1.24 on, a new ServiceAccount gets no Secret with a token; the existing Secrets stay".to_owned());
         notes.push("kubeadm 1.24 replaces the label and the taint node-role.kubernetes.io/master with control-plane: \
             pods that select or tolerate only the old name no longer start on control-plane nodes".to_owned());
-    }
-
-    if list_crossing(targets, 31, goal).any(|one| one.provisioner == NodeProvisioner::Kubeadm) {
-        notes.push("from 1.31 on, the kubelet of a control-plane node uses that node's own API server, because it starts no pod with one of 1.30".to_owned());
     }
 
     if goal.minor > machine_rules::NEWEST_KNOWN_MINOR {
@@ -104,31 +106,81 @@ fn list_version_notes(
     notes
 }
 
-/// Refuses if a kubelet of 1.31 could meet another node's API server of 1.30, with which it starts
-/// no pod. kubeadm's step file and kubespray prevent that themselves.
-/// <https://github.com/kubernetes/kubernetes/issues/127316>
+/// Returns the routes by which a kubelet of 1.31 could meet another node's API server of 1.30, with
+/// which it starts no pod. <https://github.com/kubernetes/kubernetes/issues/127316>
+fn list_shared_routes<'a>(
+    site: &ClusterSite,
+    targets: impl Iterator<Item = &'a UpgradeTarget>,
+    goal: ReleaseVersion,
+    state: &'a ClusterState,
+) -> PlanResult<Vec<&'a NodeRoute>> {
+    let crossing = list_crossing(targets, 31, goal);
+    let hosts: Vec<_> = crossing.map(|one| state.host(&one.node.host)).collect();
+    if hosts.is_empty() || groups::control_plane_hosts(site).len() < 2 {
+        return Ok(Vec::new());
+    }
+
+    let api_port = state.api_port();
+    let mut routes = collect_all(hosts.iter().map(|host| host.route()))?;
+    let api_port = api_port?;
+    routes.retain(|route| !route.uses_own_server(site, api_port));
+    Ok(routes)
+}
+
+/// Returns, by host, the changes that keep kubeadm's kubelets of 1.31 away from API servers of 1.30.
+/// From 1.33 on, kubeadm makes the same change itself.
+///
+/// # Errors
+/// The address of a node's own API server is unknown.
+pub(super) fn choose_own_servers<'a>(
+    site: &ClusterSite,
+    targets: impl Iterator<Item = &'a UpgradeTarget>,
+    version: ReleaseVersion,
+    state: &'a ClusterState,
+) -> PlanResult<BTreeMap<String, KubeletServer>> {
+    let by_kubeadm = targets.filter(|target| target.provisioner == NodeProvisioner::Kubeadm);
+    let routes = list_shared_routes(site, by_kubeadm, version, state)?;
+    let machines = collect_all(routes.iter().map(|route| state.host(&route.host).machine()))?;
+
+    let mut chosen = BTreeMap::new();
+    for (route, machine) in routes.into_iter().zip(machines) {
+        // kubeadm's certificate of an API server has this address, but not the loopback one.
+        let server = machine.component(ComponentKind::ApiServer);
+        let address = server.and_then(|server| server.config.flag("advertise-address"));
+        let Some(address) = address.and_then(|address| address.parse().ok()) else {
+            return Err(explain_shared_route(route).into());
+        };
+
+        let server = KubeletServer {
+            kubeconfig: route.kubeconfig.clone(),
+            url: format!("https://{}", SocketAddr::new(address, state.api_port()?)),
+        };
+        chosen.insert(route.host.clone(), server);
+    }
+    Ok(chosen)
+}
+
+/// Refuses a shared route on the nodes whose provisioner doesn't prevent the fault.
 fn refuse_shared_endpoint(
     site: &ClusterSite,
     targets: &BTreeMap<String, UpgradeTarget>,
     goal: ReleaseVersion,
     state: &ClusterState,
 ) -> PlanResult<()> {
-    if groups::control_plane_hosts(site).len() < 2 {
-        return Ok(());
-    }
-
-    let by_hand = list_crossing(targets, 31, goal).filter(|target| {
+    let by_hand = targets.values().filter(|target| {
         matches!(
             target.provisioner,
             NodeProvisioner::Binaries | NodeProvisioner::Own(_)
         )
     });
-    let routes = collect_all(by_hand.map(|target| state.host(&target.node.host).route()))?;
-    let Some(route) = routes.iter().find(|route| !route.stays_on_node(site)) else {
-        return Ok(());
-    };
+    match list_shared_routes(site, by_hand, goal, state)?.first() {
+        Some(route) => Err(explain_shared_route(route).into()),
+        None => Ok(()),
+    }
+}
 
-    Err(OperationError::new(format!(
+fn explain_shared_route(route: &NodeRoute) -> OperationError {
+    OperationError::new(format!(
         "the kubelet on {} may use the API server of another node, and a kubelet of 1.31 starts no pod with one of 1.30",
         route.host
     ))
@@ -136,6 +188,36 @@ fn refuse_shared_endpoint(
         "on each control-plane node, set the server in {} to that node's own address, and restart the kubelet",
         route.kubeconfig
     ))
+}
+
+/// Refuses if a node with cgroup v1 would need `failCgroupV1: false` after a kubeadm that doesn't know
+/// the setting. Before 1.31, kubeadm removes it from its ConfigMap at each upgrade.
+fn refuse_early_cgroup_setting(
+    targets: &BTreeMap<String, UpgradeTarget>,
+    route: &[ReleaseVersion],
+    state: &ClusterState,
+) -> PlanResult<()> {
+    let minors = || route.iter().map(|version| version.minor);
+    if !(minors().any(|minor| minor < 31) && minors().any(|minor| minor >= 35)) {
+        return Ok(());
+    }
+
+    let mut hosts = Vec::new();
+    for target in targets.values() {
+        let host = state.host(&target.node.host);
+        if target.provisioner == NodeProvisioner::Kubeadm && host.kubelet_setup()?.has_cgroup_v1 {
+            hosts.push(host.name);
+        }
+    }
+    if hosts.is_empty() {
+        return Ok(());
+    }
+
+    Err(OperationError::new(format!(
+        "kubeadm before 1.31 removes the setting failCgroupV1, which 1.35 needs for cgroup v1 on {}",
+        list_some(hosts)
+    ))
+    .hint(suggest_options("move these nodes to cgroup v2, or upgrade in two parts; the first one", "--to 1.34"))
     .into())
 }
 
@@ -151,7 +233,7 @@ fn refuse_pod_security_policy(
     };
 
     let mut places = BTreeSet::new();
-    for target in list_crossing(targets, 25, goal) {
+    for target in list_crossing(targets.values(), 25, goal) {
         let host = &target.node.host;
         let machine = state.host(host).machine()?;
         let server = machine.component(ComponentKind::ApiServer);
@@ -208,10 +290,8 @@ fn describe_machine(
     let by_kubeadm = target.provisioner == NodeProvisioner::Kubeadm;
     let flags = list_next_flags(setup, &target.provisioner, route);
     // kubespray puts cri-dockerd between the kubelet and Docker by itself.
-    let has_dockershim = runtime.is_some_and(|runtime| runtime.starts_with("docker://"))
-        && target.before.minor < 24
-        && !flags.contains("container-runtime-endpoint")
-        && !matches!(target.provisioner, NodeProvisioner::Kubespray(_));
+    let has_dockershim = !matches!(target.provisioner, NodeProvisioner::Kubespray(_))
+        && node.is_some_and(|node| uses_dockershim(node, |flag| flags.contains(flag)));
     let skips_minor = setup
         .kubeadm
         .zip(route.first())
@@ -369,6 +449,7 @@ mod tests {
     use super::*;
     use crate::upgrade::refusal_tests::{make_kubespray, make_targets};
     use kopsrun_state::PlantedState;
+    use kopsrun_step_engine::RunContext;
 
     fn parse_version(text: &str) -> ReleaseVersion {
         ReleaseVersion::parse(text).expect("a version")
@@ -401,35 +482,75 @@ mod tests {
         assert!(text.contains(expected), "{text}");
     }
 
+    fn plant_endpoint(cx: &RunContext, address: &str, port: u16) -> PlantedState {
+        let mut state = PlantedState::new(cx);
+        state.plant(&["api_port"], 6443_u16);
+        for host in groups::control_plane_hosts(&cx.site) {
+            let route = json!({
+                "host": host, "kubeconfig": "/etc/kubernetes/kubelet.conf", "kubelet": [address, port], "targets": [address],
+                "has_balancer": false, "servers": [], "restart_due": false, "holder": null, "held": [],
+            });
+            state.plant_json(&["hosts", &host, "route"], route);
+        }
+        state
+    }
+
     #[test]
-    fn binaries_reach_1_31_only_with_kubelets_that_use_their_own_node() {
-        let cluster = PlantedState::load_cluster("units-healthy");
+    fn binaries_reach_1_31_only_with_kubelets_that_use_their_own_api_server() {
+        let cx = &PlantedState::load_cluster("units-healthy").cx;
         let mut targets = make_old_targets("1.30.3");
         for target in targets.values_mut() {
             target.provisioner = NodeProvisioner::Binaries;
         }
-        let plant_endpoint = |address: &str| {
-            let mut state = PlantedState::new(&cluster.cx);
-            for host in targets.keys() {
-                let route = json!({
-                    "host": host, "kubeconfig": "/etc/kubernetes/kubelet.conf", "kubelet": [address, 6443], "targets": [address],
-                    "has_balancer": false, "servers": [], "restart_due": false, "holder": null, "held": [],
-                });
-                state.plant_json(&["hosts", host, "route"], route);
-            }
-            state
-        };
         let check = |state: &ClusterState| {
-            refuse_shared_endpoint(&cluster.cx.site, &targets, parse_version("1.31.4"), state)
+            refuse_shared_endpoint(&cx.site, &targets, parse_version("1.31.4"), state)
         };
 
-        plant_endpoint("127.0.0.1").result(check);
-        let text = plant_endpoint("10.99.0.251").refusal(check);
+        plant_endpoint(cx, "127.0.0.1", 6443).result(check);
+        for (address, port) in [("10.99.0.251", 6443), ("127.0.0.1", 8443)] {
+            let text = plant_endpoint(cx, address, port).refusal(check);
+            assert!(text.contains("the API server of another node"), "{text}");
+        }
+    }
 
-        assert!(
-            text.contains("may use the API server of another node"),
-            "{text}"
-        );
+    #[test]
+    fn kubeadm_needs_other_servers_only_for_shared_routes_to_1_31() {
+        let cx = &PlantedState::load_cluster("units-healthy").cx;
+        let choose = |from, to, port| {
+            let targets = make_old_targets(from);
+            plant_endpoint(cx, "127.0.0.1", port).result(|state| {
+                choose_own_servers(&cx.site, targets.values(), parse_version(to), state)
+            })
+        };
+
+        assert!(choose("1.30.3", "1.31.4", 6443).is_empty());
+        assert!(choose("1.29.4", "1.30.3", 8443).is_empty());
+        assert!(choose("1.31.4", "1.32.3", 8443).is_empty());
+        let chosen = choose("1.30.3", "1.31.4", 8443);
+        assert_eq!(chosen["node1"].url, "https://10.99.0.11:6443");
+    }
+
+    #[test]
+    fn cgroup_v1_reaches_1_35_only_after_kubeadm_1_30() {
+        let cluster = PlantedState::load_cluster("units-healthy");
+        let targets = make_old_targets("1.29.4");
+        let mut state = PlantedState::new(&cluster.cx);
+        for host in targets.keys() {
+            let setup = KubeletSetup {
+                has_cgroup_v1: true,
+                ..KubeletSetup::default()
+            };
+            state.plant(&["hosts", host, "kubelet_setup"], setup);
+        }
+        let check = |route: [&str; 2], state: &ClusterState| {
+            refuse_early_cgroup_setting(&targets, &route.map(parse_version), state)
+        };
+
+        state.result(|state| check(["1.30.3", "1.34.3"], state));
+        state.result(|state| check(["1.31.4", "1.35.1"], state));
+        let text = state.refusal(|state| check(["1.30.3", "1.35.1"], state));
+
+        assert!(text.contains("--to 1.34"), "{text}");
     }
 
     #[test]
@@ -439,7 +560,6 @@ mod tests {
 
         assert!(list_notes("1.23.6", "1.25.3").contains("node-role.kubernetes.io/master"));
         assert_eq!(list_notes("1.20.3", "1.23.6"), "");
-        assert!(list_notes("1.30.3", "1.31.4").contains("own API server"));
         assert_eq!(list_notes("1.31.4", "1.37.2"), "");
         assert!(list_notes("1.37.2", "1.38.0").contains("up to 1.37"));
     }

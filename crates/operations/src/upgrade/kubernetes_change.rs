@@ -2,9 +2,10 @@
 
 use super::plan::{ObservedNode, VersionPlan};
 use super::provisioner::{
-    PackageChoices, SoftwareTarget, UpgradePart, check_parts, kubespray_rollback_refusal, run_part,
+    KubeletServer, PackageChoices, SoftwareTarget, UpgradePart, check_parts,
+    kubespray_rollback_refusal, run_part,
 };
-use super::{follow_step, package_sources, programs, route};
+use super::{check_requirements, follow_step, package_sources, programs, route};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::is_ready;
 use kopsrun_facts::connections::RunConnections;
@@ -52,6 +53,7 @@ pub(super) struct VersionSupply {
     bundles: BundleSupply,
     /// By host, the repository whose directory for the version is added to its sources.
     repositories: BTreeMap<String, String>,
+    kubelet_servers: BTreeMap<String, KubeletServer>,
     pub(super) notes: Vec<String>,
 }
 
@@ -100,6 +102,7 @@ impl KubernetesChange {
             packages: PackageChoices {
                 repositories: supply.repositories,
                 skipped_phases: skipped_phases.to_vec(),
+                kubelet_servers: supply.kubelet_servers,
             },
             ..self
         }
@@ -159,9 +162,19 @@ impl KubernetesChange {
                 )
             }));
         }
+
+        let kubelet_servers =
+            check_requirements::choose_own_servers(&cx.site, self.targets(), version, state)?;
+        if !kubelet_servers.is_empty() {
+            notes.push(format!(
+                "from 1.31 on, the kubelets on {} use their own node's API server, because they start no pod with one of 1.30",
+                list_some(kubelet_servers.keys())
+            ));
+        }
         Ok(VersionSupply {
             bundles,
             repositories,
+            kubelet_servers,
             notes,
         })
     }

@@ -13,6 +13,7 @@ use kopsrun_step_engine::{OperationError, RunContext};
 use kopsrun_steps::create::prepare::has_own_packages;
 use kopsrun_steps::kubespray::{self, KubesprayCheckout};
 use kopsrun_steps::provisioner::NodeProvisioner;
+use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -64,6 +65,16 @@ pub(super) struct PackageChoices {
     pub(super) repositories: BTreeMap<String, String>,
     /// The phases of `kubeadm upgrade` to skip, such as `addon/kube-proxy`.
     pub(super) skipped_phases: Vec<String>,
+    /// By host, the API server that its kubelet uses from this version on.
+    pub(super) kubelet_servers: BTreeMap<String, KubeletServer>,
+}
+
+/// Another server for a kubelet's kubeconfig.
+#[derive(Clone, Serialize)]
+pub(super) struct KubeletServer {
+    /// The path on the host.
+    pub(super) kubeconfig: String,
+    pub(super) url: String,
 }
 
 /// Returns true if kubeadm set up the kubelet, and both were installed as packages.
@@ -181,6 +192,7 @@ impl SoftwareTarget<'_> {
         Ok(vars([
             ("kopsrun_repositories", json!(repositories)),
             ("kubernetes_skipped_phases", json!(packages.skipped_phases)),
+            ("kopsrun_kubelet_servers", json!(packages.kubelet_servers)),
             proxy::step_variable(&self.cx.site, hosts.split(','))?,
             ("kube_version", json!(self.version)),
             ("kubernetes_first", json!(self.first)),
