@@ -105,15 +105,16 @@ pub fn shorten_line(line: &str) -> String {
     Vec::from_iter(line.split(' ').take_while(is_name)).join(" ")
 }
 
-/// `20261120-224000-x7k2`: sorts by time, short enough to type.
-fn new_id(now: Timestamp) -> String {
-    use rand::RngExt;
+/// `20261120-224000-x7k2`: sorts by time, short enough to type. The last part is the fraction of the
+/// second, so runs that follow each other can't get the same id, as random letters could.
+pub(super) fn new_id(now: Timestamp) -> String {
     // Without letters and digits that look alike.
-    const LETTERS: &[u8] = b"abcdefghjkmnpqrstuvwxyz23456789";
-    let mut rng = rand::rng();
-    let tail: String = (0..4)
-        .map(|_| char::from(LETTERS[rng.random_range(0..LETTERS.len())]))
-        .collect();
+    const LETTERS: &[u8] = b"23456789abcdefghjkmnpqrstuvwxyz";
+    let base = LETTERS.len();
+    let micros = usize::try_from(now.subsec_microsecond()).unwrap_or_default();
+    let fraction = micros * base.pow(4) / 1_000_000;
+    let pick_letter = |place| char::from(LETTERS[fraction / base.pow(place) % base]);
+    let tail: String = (0..4).rev().map(pick_letter).collect();
     format!("{}-{tail}", time_in_name(now))
 }
 

@@ -259,3 +259,12 @@ fn runs_of_one_second_are_listed_in_start_order() {
         .collect();
     assert_eq!(listed, begun);
 }
+
+#[test]
+fn ids_of_one_second_differ_and_are_in_order() {
+    let moments = (0..1_000_000).step_by(997);
+    let ids = moments
+        .map(|micros| run::new_id(jiff::Timestamp::from_microsecond(micros).expect("a time")));
+
+    assert!(ids.is_sorted_by(|earlier, later| earlier < later));
+}

@@ -353,7 +353,7 @@ impl TestLab {
                 !meta.contains(r#""command": "recover""#)
             })
             .collect();
-        // Not by name: names of one second end in any order. This file is written once.
+        // This file is written once, at the start.
         runs.sort_by_key(|run| {
             fs::metadata(run.join("meta.json"))
                 .and_then(|m| m.modified())
