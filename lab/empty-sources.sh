@@ -13,7 +13,7 @@ choose_sources() { # version
     "" | v1.34.3) EMPTY_VERSIONS=v1.34.3 ;;
     v1.20.3) EMPTY_VERSIONS="v1.20.3 v1.21.2 v1.22.4 v1.23.6 v1.24.3 v1.25.3" ;;
     v1.23.6) EMPTY_VERSIONS=v1.23.6 ;;
-    v1.29.4) EMPTY_VERSIONS="v1.29.4 v1.30.3 v1.31.4 v1.32.3 v1.33.4 v1.34.3" ;;
+    v1.29.4) EMPTY_VERSIONS="v1.29.4 v1.30.3 v1.31.4 v1.32.3 v1.33.4 v1.34.3 v1.35.11 v1.36.7 v1.37.2" ;;
     v1.33.4) EMPTY_VERSIONS="v1.33.4 v1.34.3" ;;
     v1.35.11) EMPTY_VERSIONS="v1.35.11 v1.36.7" ;;
     *) die "empty machines begin with v1.20.3, v1.23.6, v1.29.4, v1.33.4, v1.34.3 or v1.35.11; not '$1'" ;;

@@ -5,7 +5,7 @@
 use super::jobs;
 use crate::likeness::assert_healthy;
 use crate::machines::TestLab;
-use crate::machines::kubernetes::{KubeCluster, NEW, NODES, ObjectWriter, PLANES};
+use crate::machines::kubernetes::{KubeCluster, NEW, NODES, ObjectWriter, PLANES, V1_37};
 use std::time::Instant;
 
 /// It has dockershim, etcd 3.4 and PodSecurityPolicy.
@@ -148,11 +148,11 @@ fn leave_docker(cluster: &KubeCluster) {
 }
 
 /// One command goes through all minor versions, and no acknowledged write is lost.
-fn upgrade_under_a_writer(cluster: &KubeCluster, to: &str) {
+fn upgrade_under_a_writer(cluster: &KubeCluster, to: &str, options: &[&str]) {
     let lab = &cluster.0;
     jobs::schedule_verified_backup(lab);
     let (minor, _) = to.rsplit_once('.').expect("a release");
-    let upgrade = ["upgrade", "--to", minor, "--soak=0"];
+    let upgrade = [&["upgrade", "--to", minor, "--soak=0"], options].concat();
     let plan = lab.succeed(&[&upgrade[..], &["--plan"]].concat());
     println!("{}", plan.stdout);
 
@@ -183,11 +183,42 @@ fn one_upgrade_goes_from_1_20_to_1_25() {
     leave_docker(&cluster);
     assert_healthy(&cluster, "the documented steps");
 
-    upgrade_under_a_writer(&cluster, V1_25);
+    upgrade_under_a_writer(&cluster, V1_25, &[]);
 }
 
+fn read_kubelet_settings(cluster: &KubeCluster) -> String {
+    cluster.kubectl(&["get", "-n", "kube-system", "cm/kubelet-config", "-o=yaml"])
+}
+
+fn allow_cgroup_v1(cluster: &KubeCluster) {
+    let kind = "\n    kind: KubeletConfiguration\n";
+    let allowing = format!("{kind}    failCgroupV1: false\n");
+    cluster.apply(&read_kubelet_settings(cluster).replace(kind, &allowing));
+    cluster.0.write(
+        "group_vars/all/preflight.yml",
+        "kubeadm_ignore_preflight_errors: [SystemVerification]\n",
+    );
+}
+
+/// It takes one command, but two where the lab's machine has cgroup v1.
 #[test]
-#[ignore = "make test-long"]
-fn one_upgrade_goes_from_1_29_to_1_34() {
-    upgrade_under_a_writer(&start_old_cluster("from29", V1_29), NEW);
+#[ignore = "it builds three versions of Kubernetes: make test-long"]
+fn upgrades_go_from_1_29_to_1_37() {
+    let cluster = start_old_cluster("from29", V1_29);
+    let lab = &cluster.0;
+    let image = lab.run(&[&["etcd-image", "3.5.37"], &PLANES[..]].concat());
+    let etcd = format!("--etcd-image={}", image.trim_end());
+    lab.kopsrun(&["upgrade", "--to=1.37", "--yes"])
+        .says(5, &["3.5.24"]);
+
+    if lab.sh("node1", "stat -fc %T /sys/fs/cgroup") != "cgroup2fs" {
+        allow_cgroup_v1(&cluster);
+        lab.kopsrun(&["upgrade", "--to=1.37", &etcd, "--yes"])
+            .says(5, &["removes the setting failCgroupV1", "--to 1.34"]);
+        upgrade_under_a_writer(&cluster, NEW, &[]);
+        assert!(!read_kubelet_settings(&cluster).contains("failCgroupV1"));
+        allow_cgroup_v1(&cluster);
+    }
+
+    upgrade_under_a_writer(&cluster, V1_37, &[&etcd]);
 }

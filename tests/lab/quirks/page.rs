@@ -52,8 +52,8 @@ const OLD_TESTS: [(&str, &str); 5] = [
         "1.20 with Docker | the [steps by hand](upgrades.md#from-docker-to-containerd), then one `upgrade` to 1.25",
     ),
     (
-        "one_upgrade_goes_from_1_29_to_1_34",
-        "1.29 | one `upgrade` to 1.34",
+        "upgrades_go_from_1_29_to_1_37",
+        "1.29 | `upgrade` to 1.37; with cgroup v1 in two parts",
     ),
 ];
 
