@@ -1,5 +1,6 @@
-# A real operator. It keeps a key in a Secret, and makes another if that is missing at its start.
+# Real programs that run on clusters, built with Go.
 
+# An operator that keeps a key in a Secret, and makes another if that is missing at its start.
 SEALED_SECRETS=v0.27.1
 
 fetch_operator() {
@@ -10,4 +11,52 @@ fetch_operator() {
 build_operator() {
   local module=github.com/bitnami-labs/sealed-secrets
   go get -tool $module/cmd/{controller,kubeseal}@"$1" && go_build "" $module/cmd/{controller,kubeseal}
+}
+
+# --- more images for empty machines (empty.sh)
+
+METALLB=v0.15.2
+
+# images NAME: the lab's registry gets these images too.
+provide_images() {
+  case ${1:-} in
+    conformance) provide_conformance ;;
+    metallb) build_once metallb $METALLB; publish_once import_metallb_image ;;
+    ipvs) [ -x /usr/sbin/ipset ] || install_packages ipset; publish_once import_ipvs_image ;;
+    *) die "usage: lab images conformance|metallb|ipvs" ;;
+  esac
+}
+
+build_metallb() { go get -tool go.universe.tf/metallb/{controller,speaker}@"$1" && go_build "" tool; }
+
+import_metallb_image() { GARBAGE=100 image_of "$1" '[]' docker.io/lab/metallb:1 "$BUILT/metallb-$METALLB"/*; } # directory
+
+# kube-proxy with the programs that it calls in that mode.
+import_ipvs_image() { # directory
+  image_of "$1" '[]' docker.io/lab/ipvs-proxy:1 /usr/sbin/ip{,6}tables{,-save,-restore} /usr/sbin/ipset \
+    "$(kubernetes_programs "${EMPTY_VERSIONS%% *}")/kube-proxy"
+}
+
+# publish_once FUNCTION: the registry has what `FUNCTION DIRECTORY` imports. All labs with the same sources share its storage.
+publish_once() {
+  local mark
+  [ -e "$STATE/sources.pids" ] || die "this lab has no registry: lab empty HOST... first"
+  choose_sources ""
+  mark=$(sources_store)/$1-$(cat "$HERE"/{add-ons,conformance}.sh | sha256sum | cut -c1-8)
+  [ -e "$mark" ] || locked "$BUILT/sources.lock" publish_images "$1" "$mark"
+}
+
+publish_images() { # function, file that says that it is done
+  local dir=$BUILT/publishing IMPORT=$1
+  [ ! -e "$2" ] || return 0
+  rm -rf "$dir"
+  (set -e; with_importer "$dir" push_imported) </dev/null >"$dir.log" 2>&1 9>&- || die "images can't be made; the end of $dir.log: $(tail -5 "$dir.log")"
+  rm -rf "$dir" "$dir.log"
+  touch "$2"
+}
+
+push_imported() { # directory
+  local name ctr=(nsenter --net="/run/netns/$NETNS" "$(image_dir)/usr/bin/ctr" --address "$1/importer.sock" --namespace k8s.io images)
+  "$IMPORT" "$1"
+  for name in $("${ctr[@]}" list -q | grep /); do "${ctr[@]}" push --plain-http "$NET.1:$REGISTRY_PORT/${name#*/}" "$name" >/dev/null || exit 1; done
 }

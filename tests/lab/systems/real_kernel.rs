@@ -2,6 +2,7 @@
 
 use super::{
     NODES, PLANE, QUICKLY, read_node, replace_worker, run, start_empty, two_machines, upgrade,
+    wait_for,
 };
 use crate::cluster_check::ClusterCheck;
 use crate::machines::{TestLab, finish};
@@ -17,6 +18,18 @@ for deb in linux-*.deb; do
   name=${deb%%_*}.deb; mv "$deb" "$name"; dpkg-deb -f "$name"
   printf 'Filename: ./%s\nSize: %s\nSHA256: %.64s\n\n' "$name" "$(stat -c %s "$name")" "$(sha256sum "$name")"
 done >Packages"#;
+
+const SWITCH_TO_IPVS: &str = r#"set -e
+k() { kubectl --kubeconfig /etc/kubernetes/admin.conf -n kube-system "$@"; }
+on() { k patch daemonset "$1" -p "spec: {template: {spec: {affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution:
+  {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: $2, values: [node3]}]}]}}}}}}"; }
+on kube-proxy NotIn
+k get configmap,daemonset --field-selector metadata.name=kube-proxy -o yaml |
+  sed -E '/^    (uid|resourceVersion):/d; s/(name|k8s-app): kube-proxy$/\1: nft-proxy/' | k create -f -
+on kube-proxy In
+k get configmap kube-proxy -o yaml | sed 's/mode: nftables/mode: ipvs/' | k replace -f -
+k set image daemonset/kube-proxy kube-proxy=docker.io/lab/ipvs-proxy:1
+k rollout status daemonset/nft-proxy"#;
 
 fn start_virtual_machine(lab: &mut TestLab) {
     start_empty(lab, "virtual", "node3");
@@ -49,6 +62,46 @@ fn a_worker_with_its_own_kernel_is_added_upgraded_patched_and_replaced() {
     ClusterCheck::of(&lab, &PLANE, &NODES)
         .with_slow_pods()
         .assert_healthy("a replacement");
+}
+
+/// The other hosts share a kernel without IPVS. So they keep the mode nftables, in a copy of kube-proxy.
+fn switch_to_ipvs(lab: &TestLab) {
+    lab.run(&["images", "ipvs"]);
+    lab.sh("node1", SWITCH_TO_IPVS);
+}
+
+/// The kernel has a virtual server for the API, and a pod there reaches Services.
+fn assert_ipvs_serves(lab: &TestLab, after: &str) {
+    // 10.233.0.1:443
+    let count = "grep -cs 0AE90001:01BB /proc/net/ip_vs || true";
+    wait_for("IPVS has the Services", || lab.sh("node3", count) == "1");
+    ClusterCheck::of(lab, &PLANE, &NODES)
+        .with_slow_pods()
+        .assert_healthy(after);
+}
+
+#[test]
+#[ignore = "a quarter of an hour without acceleration: make test-long"]
+fn a_worker_with_ipvs_is_added_rebooted_and_replaced() {
+    let mut lab = two_machines("ipvs", "debian13");
+    run(&lab, "apply --yes");
+    switch_to_ipvs(&lab);
+
+    start_virtual_machine(&mut lab);
+    lab.declare(&PLANE, &NODES[1..]);
+    run(&lab, "add-node node3 --yes");
+    assert_ipvs_serves(&lab, "an addition");
+
+    // The node now has the addresses of all Services, on the interface kube-ipvs0.
+    println!("{}", lab.kopsrun(&["doctor"]).text());
+    run(
+        &lab,
+        &format!("patch --limit node3 --reboot=always {QUICKLY}"),
+    );
+    assert_ipvs_serves(&lab, "a reboot");
+
+    run(&lab, "replace-node node3 --in-place --yes");
+    assert_ipvs_serves(&lab, "a replacement in place");
 }
 
 /// With Debian's policy, which only logs.
