@@ -96,7 +96,8 @@ fn record_requests(lab: &TestLab, title: &str, operation: impl FnOnce()) -> Clie
 fn reboot_by_hand(cluster: &KubeCluster, host: &str) {
     let read_boot = || {
         let path = r#"-o=jsonpath={.status.nodeInfo.bootID} {.status.conditions[?(@.type=="Ready")].status}"#;
-        cluster.kubectl(&["get", "node", host, path])
+        // The API server that is shut down may take a request, and never answer.
+        cluster.kubectl(&["get", "node", host, path, "--request-timeout=3s"])
     };
     let before = read_boot();
 
