@@ -79,6 +79,14 @@ fn run_suite(lab: &TestLab, host: &str, names: &[&str]) -> SuiteReport {
         .args(["--provider=skeleton", "--dump-logs-on-failure=false"])
         .env("KUBECONFIG", kubeconfig);
     let ran = finish(&mut ginkgo);
+    // The suite doesn't wait until its namespaces are gone, and a drain would refuse their pods.
+    lab.patiently(&[
+        "kubectl",
+        "delete",
+        "namespaces",
+        "-l=e2e-run",
+        "--timeout=5m",
+    ]);
 
     let text = fs::read(&report).unwrap_or_else(|_| panic!("no report: {ran}"));
     SuiteReport::parse(&serde_json::from_slice(&text).expect("JSON"))
