@@ -6,7 +6,7 @@
 # Then the control-plane nodes one by one, and the worker nodes in waves:
 #   kopsrun       check that the cluster can spare the node, cordon and drain it, move the leadership of etcd away
 #   tag install   install the updates; packages that were held stay held
-#   tag reboot    if the system asks for it, or with --reboot always
+#   tag reboot    if the system asks for it, or with --reboot always; a virtual IP and the API server stop some seconds earlier
 #   tag restart   otherwise: restart the services that still use a replaced program or library, if they are known to bear it
 #   kopsrun       wait until the node is healthy, and uncordon it
 #

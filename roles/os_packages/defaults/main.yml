@@ -6,5 +6,7 @@ patch_packages: []
 # Those that the operator has named. They are updated also if they are held.
 patch_named_packages: []
 patch_services: []
+# As files/reboot.sh describes them.
+patch_reboot_arguments: []
 # kopsrun sets this: by host, the environment variables for a proxy.
 kopsrun_proxy: {}

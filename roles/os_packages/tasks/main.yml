@@ -24,10 +24,10 @@
     - "{{ kopsrun_proxy[inventory_hostname] | default({}) }}"
   tags: install
 
-# The answer is quicker than the reboot that way. kopsrun waits for the machine.
+# In a session of its own, so that what it stops always comes back. kopsrun waits for the machine.
 - name: Reboot
   shell:
-    cmd: setsid sh -c 'sleep 1; systemctl reboot' </dev/null >/dev/null 2>&1 &
+    cmd: setsid sh -c {{ lookup('file', 'reboot.sh') | quote }} sh {{ patch_reboot_arguments | map('quote') | join(' ') }} </dev/null >/dev/null 2>&1 &
   tags: reboot
 
 - name: Restart the services that use replaced files

@@ -3,7 +3,7 @@
 #![allow(clippy::print_stdout, reason = "figures for people")]
 
 use crate::likeness::assert_healthy;
-use crate::machines::kubernetes::{KubeCluster, NODES, OLD};
+use crate::machines::kubernetes::{KubeCluster, NODES, OLD, PLANES};
 use crate::machines::{TestLab, finish};
 use serde::Deserialize;
 use serde_json::json;
@@ -73,6 +73,16 @@ fn start_metallb(cluster: &KubeCluster) {
     assert_healthy(cluster, "the start of MetalLB");
 }
 
+/// As kubeadm's guide has it: haproxy tries another API server if one refuses the connection.
+fn allow_redispatch(lab: &TestLab) {
+    for host in PLANES {
+        lab.sh(
+            host,
+            "sed -i '/^defaults/a\\  option redispatch' /etc/haproxy/haproxy.cfg && systemctl reload haproxy",
+        );
+    }
+}
+
 fn record_requests(lab: &TestLab, title: &str, operation: impl FnOnce()) -> ClientReport {
     let mut command = lab.inside("python3");
     command
@@ -127,6 +137,7 @@ fn a_patch_costs_fewer_requests_than_drain_and_reboot() {
     let hosts = &NODES[..5];
     let cluster = KubeCluster::of_lab(TestLab::with("outside", &format!("balanced-{OLD}"), hosts));
     let lab = &cluster.0;
+    allow_redispatch(lab);
     start_metallb(&cluster);
 
     let by_hand = record_requests(lab, "kubectl drain and reboot", || {
@@ -144,6 +155,6 @@ fn a_patch_costs_fewer_requests_than_drain_and_reboot() {
 
     assert!(ours.service.requests > 100, "{ours:?}");
     assert!(ours.service.failed <= by_hand.service.failed);
-    assert!(ours.api.failed <= by_hand.api.failed);
+    assert!(ours.api.failed < by_hand.api.failed);
     outage_is_noticed(lab);
 }

@@ -1,12 +1,14 @@
 //! Changes the packages and services of one host, through `playbooks/patch.yml`.
 
-use kopsrun_cluster::machine::ProcessSelector;
-use kopsrun_cluster::quote;
+use kopsrun_cluster::machine::{ComponentKind, MachineModel, ProcessSelector};
+use kopsrun_cluster::{RemoteHost, quote};
+use kopsrun_facts::machine::read_machine;
 use kopsrun_facts::proxy;
 use kopsrun_facts::system_packages::{HostPackages, PackageUpdate};
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::RunContext;
 use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::groups;
 use kopsrun_step_engine::tagged_playbook::vars;
 use kopsrun_step_engine::variables::KOPSRUN_RESTART_SERVICES;
 use serde_json::json;
@@ -85,6 +87,37 @@ pub(super) async fn restart_services(
         .run(&packages.remote.name, "restart", services)
         .await?;
     Ok([restarted, stale])
+}
+
+/// Starts the reboot and returns at once.
+pub(super) async fn start_reboot(
+    remote: &RemoteHost,
+    cx: &RunContext,
+) -> Result<(), OperationError> {
+    let servers = groups::control_plane_hosts(&cx.site);
+    let mut arguments = None;
+    // The clients of the only API server have nowhere to go.
+    if servers.len() > 1 && servers.contains(&remote.name) {
+        arguments = list_reboot_arguments(&read_machine(remote).await?);
+    }
+
+    let variables = vars([(
+        "patch_reboot_arguments",
+        json!(arguments.unwrap_or_default()),
+    )]);
+    let step_file = cx.step_file(STEP_FILE);
+    step_file.run(&remote.name, "reboot", variables).await
+}
+
+/// Returns what `reboot.sh` needs to stop the API server first, or `None` if none runs.
+fn list_reboot_arguments(machine: &MachineModel) -> Option<Vec<String>> {
+    let server = machine.component(ComponentKind::ApiServer)?;
+    let kubelet = machine.kubelet_unit().map(|unit| unit.name.clone());
+    Some(vec![
+        kubelet.unwrap_or_default(),
+        server.supervisor.unit().unwrap_or_default().to_owned(),
+        server.process.as_ref()?.pid.to_string(),
+    ])
 }
 
 pub(super) async fn install_updates(

@@ -2,7 +2,7 @@
 //! services.
 
 use super::advisory::{self, ScannerFinding};
-use super::packages::{install_updates, restart_services, run_tag};
+use super::packages::{install_updates, restart_services, run_tag, start_reboot};
 use super::report::{self, PatchedHost};
 use super::{PatchOptions, RebootPolicy};
 use jiff::Timestamp;
@@ -235,7 +235,7 @@ async fn reboot(
 ) -> Result<(), OperationError> {
     let remote = &packages.remote;
     rollout.cx.progress(format!("rebooting {}", remote.name));
-    run_tag(packages, &rollout.cx, "reboot", &[]).await?;
+    start_reboot(remote, &rollout.cx).await?;
     wait(rollout, &remote.name, async || {
         let now = tokio::time::timeout(ANSWER_LIMIT, remote.read_kernel())
             .await
