@@ -2,11 +2,21 @@
 
 use super::jobs;
 use crate::likeness::assert_healthy;
-use crate::machines::TestLab;
 use crate::machines::kubernetes::{KubeCluster, NEW, OLD};
+use crate::machines::{TestLab, events};
 
 const ASK_VIRTUAL_IP: &str = "curl -sk --max-time 5 https://api.lab.test:8443/readyz || true";
 const ZONE: &str = "topology.kubernetes.io/zone";
+
+/// Counts them in the last run. A second one may fail because the node has got Ready.
+fn count_kubeadm_joins(lab: &TestLab) -> usize {
+    let record = events(&lab.runs().pop().expect("a run"));
+    let tasks = record.iter().filter(|one| one["event"] == "task_started");
+    let names = tasks.filter_map(|task| task["name"].as_str());
+    names
+        .filter(|name| name.ends_with("Run kubeadm join"))
+        .count()
+}
 
 #[test]
 #[ignore = "make test-full"]
@@ -47,6 +57,7 @@ fn a_new_control_plane_node_can_hold_the_virtual_ip() {
         "{said}"
     );
     assert!(!said.contains("package keepalived"), "{said}");
+    assert_eq!(count_kubeadm_joins(&cluster.0), 1);
     let make_super_admin = "kubeadm init phase kubeconfig super-admin";
     assert!(said.contains(make_super_admin), "{said}");
     cluster.0.sh(

@@ -8,7 +8,7 @@ use crate::maintenance_cordon::is_joining;
 use crate::provisioner::NodeProvisioner;
 use jiff::SignedDuration;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::kube::is_ready;
+use kopsrun_cluster::kube::{Node, is_ready, is_unreachable};
 use kopsrun_cluster::machine::layout::{
     KUBEADM_FLAGS, KUBEADM_INSTANCE_CONFIG, KUBEADM_KUBELET_CONFIG, KUBELET_UNIT,
 };
@@ -83,7 +83,7 @@ impl JoinContext {
         let node = self.node_of(new_node).await?;
         // A run that was killed just after the kubelet's start has set no cordon.
         let is_new = node.as_ref().is_none_or(is_joining) || self.is_proven(new_node).await?;
-        if !node.is_some_and(|node| is_ready(&node)) {
+        if !self.has_working_kubelet(new_node, node.as_ref()).await? {
             self.start_kubelet(new_node).await?;
         } else if is_new && !self.is_kubesprays() {
             self.start_stopped_services(new_node).await?;
@@ -110,6 +110,28 @@ impl JoinContext {
             kube.set_annotation(name, SOCKET_ANNOTATION, socket).await?;
         }
         Ok(())
+    }
+
+    /// Returns true if the kubelet needs no new start. A joining node may only wait for its network
+    /// add-on, and a second `kubeadm join` fails if the node gets Ready meanwhile.
+    async fn has_working_kubelet(
+        &self,
+        new_node: &NewNode,
+        node: Option<&Node>,
+    ) -> Result<bool, OperationError> {
+        let Some(node) = node else {
+            return Ok(false);
+        };
+        if is_ready(node) {
+            return Ok(true);
+        }
+        // kubespray installs the network add-on itself, and may not have come so far.
+        if !is_joining(node) || is_unreachable(node) || self.is_kubesprays() {
+            return Ok(false);
+        }
+
+        let machine = read_machine(&self.connect(new_node).await?).await?;
+        Ok(machine.is_kubelet_running())
     }
 
     /// Starts the kubelet with access to the cluster, in the way of the provisioner.
