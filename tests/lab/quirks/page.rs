@@ -57,6 +57,39 @@ const OLD_TESTS: [(&str, &str); 5] = [
     ),
 ];
 
+const OTHER_CHECKS: &str = "
+## Checks that others wrote
+
+Some tests leave the verdict to other projects' programs.
+
+| check | after or during | result | last run |
+|---|---|---|---|
+";
+
+/// These tests, each with the first two cells of its row.
+const OTHER_TESTS: [(&str, &str); 5] = [
+    (
+        "conformance::a_cluster_of_kubeadm_conforms_after_each_operation",
+        "40 of Kubernetes' conformance tests | kubeadm, `replace-node` of every node, `upgrade`, `certs rotate`, `restore etcd`",
+    ),
+    (
+        "conformance::a_cluster_conforms_after_apply_and_rebuild",
+        "the same 40 | `apply`, `rebuild`",
+    ),
+    (
+        "conformance::a_cluster_of_apply_passes_the_whole_suite",
+        "all conformance tests that can run in the lab | `apply`",
+    ),
+    (
+        "outside_client::a_patch_costs_fewer_requests_than_drain_and_reboot",
+        "a client behind MetalLB, haproxy and keepalived | `patch` with reboots",
+    ),
+    (
+        "systems::real_kernel::a_worker_with_ipvs_is_added_rebooted_and_replaced",
+        "kube-proxy with IPVS on one worker | `add-node`, `patch` with a reboot, `replace-node --in-place`",
+    ),
+];
+
 /// The last run of a long test.
 struct LongTestRun {
     has_passed: bool,
@@ -130,11 +163,16 @@ fn render_page(sentences: &BTreeMap<&str, &str>, results: &str) -> Result<String
         )?;
     }
 
-    page += OLD_CLUSTERS;
-    for (test, cells) in OLD_TESTS {
-        let run = LongTestRun::find(results, &format!("ordinary::old_versions::{test}"));
-        let result = run.show_cell(false);
-        writeln!(page, "| {cells} | {result} | {} |", run.summary)?;
+    for (heading, module, tests) in [
+        (OLD_CLUSTERS, "ordinary::old_versions::", OLD_TESTS),
+        (OTHER_CHECKS, "", OTHER_TESTS),
+    ] {
+        page += heading;
+        for (test, cells) in tests {
+            let run = LongTestRun::find(results, &format!("{module}{test}"));
+            let result = run.show_cell(false);
+            writeln!(page, "| {cells} | {result} | {} |", run.summary)?;
+        }
     }
     Ok(page)
 }
