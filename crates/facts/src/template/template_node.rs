@@ -249,10 +249,7 @@ impl TemplateNode {
             withheld,
             system,
             runtime,
-            has_dockershim: uses_dockershim(node, |flag| {
-                let kubelet = machine.component(ComponentKind::Kubelet);
-                kubelet.is_some_and(|kubelet| kubelet.config.flag(flag).is_some())
-            }),
+            has_dockershim: uses_dockershim(node, |flag| has_kubelet_flag(&machine, flag)),
             swaps: machine.kernel().has_swap,
             kubeconfig_path,
             files,
@@ -511,6 +508,11 @@ async fn add_endpoint_services(
         query.named.extend(scripts.map(str::to_owned));
     }
     Ok(haproxy.is_success.then(|| "haproxy.service".to_owned()))
+}
+
+fn has_kubelet_flag(machine: &MachineModel, name: &str) -> bool {
+    let kubelet = machine.component(ComponentKind::Kubelet);
+    kubelet.is_some_and(|kubelet| kubelet.config.flag(name).is_some())
 }
 
 /// Adds the runtime's programs, its configuration files, and the paths that those files name.
