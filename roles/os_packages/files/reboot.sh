@@ -1,5 +1,6 @@
-# reboot.sh [KUBELET_UNIT API_SERVER_UNIT API_SERVER_PID]: reboots the machine. With arguments, it first leads the API's clients to the other
-# control-plane nodes. In a plain reboot, etcd and the network end while load balancers still send requests here, and those requests hang.
+# reboot.sh [KUBELET_UNIT API_SERVER_UNIT API_SERVER_PID KUBE_VIP_PID...]: reboots the machine.
+# With arguments, it first leads the API's clients to the other control-plane nodes. In a plain reboot, etcd and the network end while
+# load balancers still send requests here, and those requests hang.
 # The unit of the API server is empty for a static pod. Nothing here outlasts the reboot.
 # shellcheck shell=sh
 
@@ -11,16 +12,19 @@ stop_unit() {
   systemctl is-active -q -- "$1" && systemctl stop --no-block -- "$1" && stopped="$stopped $1"
 }
 
-if [ $# = 3 ]; then
+if [ $# -ge 3 ]; then
+  kubelet_unit=$1 server_unit=$2 server_pid=$3
+  shift 3
+
   # The kubelet would start its static pods again.
-  stop_unit "$1"
+  stop_unit "$kubelet_unit"
   # A virtual IP may lead straight to this API server, so it moves first.
   stop_unit keepalived.service
-  pkill -x kube-vip
+  [ $# = 0 ] || kill "$@"
   sleep 2
 
   # It now refuses connections, and a load balancer can try another server at once. haproxy's default check needs six seconds to notice.
-  if [ "$2" ]; then stop_unit "$2"; else kill "$3"; fi
+  if [ "$server_unit" ]; then stop_unit "$server_unit"; else kill "$server_pid"; fi
   sleep 8
 fi
 

@@ -1,6 +1,6 @@
 //! Changes the packages and services of one host, through `playbooks/patch.yml`.
 
-use kopsrun_cluster::machine::{ComponentKind, MachineModel, ProcessSelector};
+use kopsrun_cluster::machine::{ComponentKind, ProcessSelector};
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_facts::machine::read_machine;
 use kopsrun_facts::proxy;
@@ -95,29 +95,39 @@ pub(super) async fn start_reboot(
     cx: &RunContext,
 ) -> Result<(), OperationError> {
     let servers = groups::control_plane_hosts(&cx.site);
-    let mut arguments = None;
+    let mut arguments = Vec::new();
     // The clients of the only API server have nowhere to go.
     if servers.len() > 1 && servers.contains(&remote.name) {
-        arguments = list_reboot_arguments(&read_machine(remote).await?);
+        arguments = read_reboot_arguments(remote).await?;
     }
 
-    let variables = vars([(
-        "patch_reboot_arguments",
-        json!(arguments.unwrap_or_default()),
-    )]);
+    let variables = vars([("patch_reboot_arguments", json!(arguments))]);
     let step_file = cx.step_file(STEP_FILE);
     step_file.run(&remote.name, "reboot", variables).await
 }
 
-/// Returns what `reboot.sh` needs to stop the API server first, or `None` if none runs.
-fn list_reboot_arguments(machine: &MachineModel) -> Option<Vec<String>> {
-    let server = machine.component(ComponentKind::ApiServer)?;
+/// Returns what `reboot.sh` needs to stop the API server first, or nothing if none runs.
+async fn read_reboot_arguments(remote: &RemoteHost) -> Result<Vec<String>, OperationError> {
+    let machine = read_machine(remote).await?;
+    let Some(server) = machine.component(ComponentKind::ApiServer) else {
+        return Ok(Vec::new());
+    };
+    let Some(process) = &server.process else {
+        return Ok(Vec::new());
+    };
+
     let kubelet = machine.kubelet_unit().map(|unit| unit.name.clone());
-    Some(vec![
+    let mut arguments = vec![
         kubelet.unwrap_or_default(),
         server.supervisor.unit().unwrap_or_default().to_owned(),
-        server.process.as_ref()?.pid.to_string(),
-    ])
+        process.pid.to_string(),
+    ];
+
+    // With this variable, kube-vip holds the virtual IP of the control plane.
+    let kube_vip = ProcessSelector::Variable("cp_enable=true".to_owned());
+    let holders = remote.select_processes(kube_vip, None).await?;
+    arguments.extend(holders.iter().map(|holder| holder.pid.to_string()));
+    Ok(arguments)
 }
 
 pub(super) async fn install_updates(
