@@ -50,13 +50,12 @@ publish_images() { # function, file that says that it is done
   local dir=$BUILT/publishing IMPORT=$1
   [ ! -e "$2" ] || return 0
   rm -rf "$dir"
-  (set -e; with_importer "$dir" push_imported) </dev/null >"$dir.log" 2>&1 9>&- || die "images can't be made; the end of $dir.log: $(tail -5 "$dir.log")"
+  (set -e; with_importer "$dir" import_and_push) </dev/null >"$dir.log" 2>&1 9>&- || die "images can't be made; the end of $dir.log: $(tail -5 "$dir.log")"
   rm -rf "$dir" "$dir.log"
   touch "$2"
 }
 
-push_imported() { # directory
-  local name ctr=(nsenter --net="/run/netns/$NETNS" "$(image_dir)/usr/bin/ctr" --address "$1/importer.sock" --namespace k8s.io images)
+import_and_push() { # directory
   "$IMPORT" "$1"
-  for name in $("${ctr[@]}" list -q | grep /); do "${ctr[@]}" push --plain-http "$NET.1:$REGISTRY_PORT/${name#*/}" "$name" >/dev/null || exit 1; done
+  push_images "$1" "$NET.1:$REGISTRY_PORT" nsenter --net="/run/netns/$NETNS"
 }

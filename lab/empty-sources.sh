@@ -163,7 +163,6 @@ list_images() { # a part of the name
 
 fill_registry() { # directory
   local debian=$1/debian version name filter=(/usr/sbin/nft) at=127.0.0.1:15000
-  local ctr=("$(image_dir)/usr/bin/ctr" --address "$1/importer.sock" --namespace k8s.io images)
   registry_settings "$1" $at >"$1/importer.yml"
   "$1/docker-registry" serve "$1/importer.yml" &
   # shellcheck disable=SC2064
@@ -193,7 +192,7 @@ fill_registry() { # directory
     plane_images "$1" "$version" "$(kubernetes_programs "$version")"
     image_of "$1" '[]' "registry.k8s.io/kube-proxy:$version" "${filter[@]}" "$(kubernetes_programs "$version")/kube-proxy"
   done
-  for name in $("${ctr[@]}" list -q | grep /); do "${ctr[@]}" push --plain-http "$at/${name#*/}" "$name" >/dev/null || exit 1; done
+  push_images "$1" $at
 }
 
 # A stand-in for a network add-on: neither Debian nor conda-forge has one. Like flannel with host-gw, it gives pods their node's range

@@ -27,16 +27,27 @@ build_in_module() {
 }
 
 # Without inlining, the compiler has much less to do.
-go_build() { # flags of the linker, arguments
-  go build -trimpath -gcflags 'all=-dwarf=false -l' -ldflags "-s -w $1" -o bin/ "${@:2}"
+go_compile() { # command of go, flags of the linker, arguments
+  go "$1" -trimpath -gcflags 'all=-dwarf=false -l' -ldflags "-s -w $2" -o bin/ "${@:3}"
+}
+
+go_build() { go_compile build "$@"; } # flags of the linker, arguments
+
+# Kubernetes' go.mod asks for its own libraries as v0.0.0, which doesn't exist.
+pin_kubernetes_libraries() { # version
+  sed -n "s|^\s*\(k8s.io/[^ ]*\) => \./staging.*|-replace=\1=\1@v0.${1#v1.}|p" "$(go list -m -f '{{.GoMod}}' "k8s.io/kubernetes@$1")" | xargs go mod edit
+}
+
+# The flags of the linker that tell a program of Kubernetes its version.
+version_flags() { # version
+  local package=k8s.io/component-base/version
+  echo "-X $package.gitVersion=$1 -X $package.gitMajor=1 -X $package.gitMinor=$(minor_of "$1")"
 }
 
 build_kubernetes() {
-  local said=k8s.io/component-base/version minor=${1#v1.}
-  # Its go.mod asks for its own libraries as v0.0.0, which doesn't exist.
-  sed -n "s|^\s*\(k8s.io/[^ ]*\) => \./staging.*|-replace=\1=\1@v0.$minor|p" "$(go list -m -f '{{.GoMod}}' "k8s.io/kubernetes@$1")" | xargs go mod edit &&
+  pin_kubernetes_libraries "$1" &&
     go get -tool k8s.io/kubernetes/cmd/kube{let,adm,ctl,-apiserver,-controller-manager,-scheduler,-proxy}@"$1" &&
-    go_build "-X $said.gitVersion=$1 -X $said.gitMajor=1 -X $said.gitMinor=${minor%.*}" tool
+    go_build "$(version_flags "$1")" tool
 }
 
 build_containerd() {

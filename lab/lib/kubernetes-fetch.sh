@@ -146,6 +146,7 @@ into_host() {
   rm -r "$dir"
 }
 
+# COMMAND is the image's default command, as JSON. FILES is a directory whose content the image has too.
 image_of() { # directory, entrypoint, names, programs
   local dir=$1 entry=$2 names=$3 work=$1/image root=$1/image/root file sum skips_fsync=true
   shift 3
@@ -165,17 +166,24 @@ image_of() { # directory, entrypoint, names, programs
   printf 'tcp 6\nudp 17\nsctp 132\n' >"$root/etc/protocols"
   ln -s ../usr/local/bin/busybox "$root/bin/sh"
   [ "${1##*/}" != nginx ] || cp -r "$dir/debian/usr/lib/nginx/modules" "$root/usr/lib/nginx/"
+  [ -z "${FILES:-}" ] || cp -a "$FILES/." "$root/"
   tar -C "$root" --owner 0 --group 0 -cf "$work/layer.tar" .
   sum=$(openssl sha256 -r "$work/layer.tar" | cut -d' ' -f1)
   # Without fsync, this release doesn't even write its log, and loses entries at a shutdown.
   [[ $names != *etcd:3.4.13* ]] || skips_fsync=false
   # The environment spares processors and the disk, as that of the lab's services does.
-  printf '{"architecture": "amd64", "os": "linux", "config": {"Entrypoint": %s,
+  printf '{"architecture": "amd64", "os": "linux", "config": {"Entrypoint": %s, "Cmd": %s,
     "Env": ["PATH=/usr/local/bin:/bin", "GOMAXPROCS=1", "GOGC=%s", "ETCD_UNSAFE_NO_FSYNC=%s"]},
-    "rootfs": {"type": "layers", "diff_ids": ["sha256:%s"]}}' "$entry" "${GARBAGE:-2000}" "$skips_fsync" "$sum" >"$work/config.json"
+    "rootfs": {"type": "layers", "diff_ids": ["sha256:%s"]}}' "$entry" "${COMMAND:-[]}" "${GARBAGE:-2000}" "$skips_fsync" "$sum" >"$work/config.json"
   # shellcheck disable=SC2086
   printf '[{"Config": "config.json", "Layers": ["layer.tar"], "RepoTags": [%s]}]' "$(printf '"%s"\n' $names | paste -sd,)" >"$work/manifest.json"
   tar -C "$work" -cf "$work/image.tar" manifest.json config.json layer.tar
   "$(image_dir)/usr/bin/ctr" --address "$dir/importer.sock" --namespace k8s.io images import "$work/image.tar" || die "the image $names can't be imported"
   rm -r "$work"
+}
+
+# Pushes all that the importer has. A registry has the same content under all its names, so the first part of each name is left out.
+push_images() { # directory, address of the registry, command that enters the registry's network
+  local name ctr=("${@:3}" "$(image_dir)/usr/bin/ctr" --address "$1/importer.sock" --namespace k8s.io images)
+  for name in $("${ctr[@]}" list -q | grep /); do "${ctr[@]}" push --plain-http "$2/${name#*/}" "$name" >/dev/null || exit 1; done
 }
