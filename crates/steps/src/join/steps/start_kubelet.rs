@@ -83,10 +83,12 @@ impl JoinContext {
         let node = self.node_of(new_node).await?;
         // A run that was killed just after the kubelet's start has set no cordon.
         let is_new = node.as_ref().is_none_or(is_joining) || self.is_proven(new_node).await?;
-        if !self.has_working_kubelet(new_node, node.as_ref()).await? {
-            self.start_kubelet(new_node).await?;
-        } else if is_new && !self.is_kubesprays() {
-            self.start_stopped_services(new_node).await?;
+        match &node {
+            Some(node) if is_new && self.can_continue_start(node) => {
+                self.continue_start(new_node, node).await?;
+            }
+            Some(node) if is_ready(node) => {}
+            _ => self.start_kubelet(new_node).await?,
         }
         self.wait_for_registration(new_node).await?;
 
@@ -112,26 +114,11 @@ impl JoinContext {
         Ok(())
     }
 
-    /// Returns true if the kubelet needs no new start. A joining node may only wait for its network
-    /// add-on, and a second `kubeadm join` fails if the node gets Ready meanwhile.
-    async fn has_working_kubelet(
-        &self,
-        new_node: &NewNode,
-        node: Option<&Node>,
-    ) -> Result<bool, OperationError> {
-        let Some(node) = node else {
-            return Ok(false);
-        };
-        if is_ready(node) {
-            return Ok(true);
-        }
+    /// Returns true if an earlier run may have left a working kubelet. A joining node may only wait
+    /// for its network add-on, and a second `kubeadm join` fails if the node gets Ready meanwhile.
+    fn can_continue_start(&self, node: &Node) -> bool {
         // kubespray installs the network add-on itself, and may not have come so far.
-        if !is_joining(node) || is_unreachable(node) || self.is_kubesprays() {
-            return Ok(false);
-        }
-
-        let machine = read_machine(&self.connect(new_node).await?).await?;
-        Ok(machine.is_kubelet_running())
+        !self.is_kubesprays() && (is_ready(node) || is_joining(node) && !is_unreachable(node))
     }
 
     /// Starts the kubelet with access to the cluster, in the way of the provisioner.
@@ -165,10 +152,14 @@ impl JoinContext {
         Ok(())
     }
 
-    /// Starts the template's services that don't run on the new node. A node is Ready with only
-    /// its kubelet, even if a killed run has not started kube-proxy.
-    async fn start_stopped_services(&self, new_node: &NewNode) -> Result<(), OperationError> {
+    /// Starts what doesn't run on a registered node. A node is Ready with only its kubelet, even if
+    /// a killed run has not started kube-proxy.
+    async fn continue_start(&self, new_node: &NewNode, node: &Node) -> Result<(), OperationError> {
         let machine = read_machine(&self.connect(new_node).await?).await?;
+        if !is_ready(node) && !machine.is_kubelet_running() {
+            return self.start_kubelet(new_node).await;
+        }
+
         let is_running = |name: &str| {
             machine
                 .components
