@@ -160,6 +160,16 @@ pub(super) fn choose_own_servers<'a>(
     Ok(chosen)
 }
 
+/// Returns the plan's note on the changes that [`choose_own_servers`] has chosen, if there are any.
+pub(super) fn describe_own_servers(chosen: &BTreeMap<String, KubeletServer>) -> Option<String> {
+    (!chosen.is_empty()).then(|| {
+        format!(
+            "from 1.31 on, the kubelets on {} use their own node's API server, because they start no pod with one of 1.30",
+            list_some(chosen.keys())
+        )
+    })
+}
+
 /// Refuses a shared route on the nodes whose provisioner doesn't prevent the fault.
 fn refuse_shared_endpoint(
     site: &ClusterSite,
@@ -528,6 +538,10 @@ mod tests {
         assert!(choose("1.31.4", "1.32.3", 8443).is_empty());
         let chosen = choose("1.30.3", "1.31.4", 8443);
         assert_eq!(chosen["node1"].url, "https://10.99.0.11:6443");
+
+        let note = describe_own_servers(&chosen).expect("a note");
+        assert!(note.contains("the kubelets on node1"), "{note}");
+        assert_eq!(describe_own_servers(&BTreeMap::new()), None);
     }
 
     #[test]

@@ -165,12 +165,7 @@ impl KubernetesChange {
 
         let kubelet_servers =
             check_requirements::choose_own_servers(&cx.site, self.targets(), version, state)?;
-        if !kubelet_servers.is_empty() {
-            notes.push(format!(
-                "from 1.31 on, the kubelets on {} use their own node's API server, because they start no pod with one of 1.30",
-                list_some(kubelet_servers.keys())
-            ));
-        }
+        notes.extend(check_requirements::describe_own_servers(&kubelet_servers));
         Ok(VersionSupply {
             bundles,
             repositories,
