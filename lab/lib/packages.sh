@@ -46,7 +46,7 @@ follow_balancer_guide() { # host
     die "haproxy and keepalived can't be installed on $host: $(tail -5 "$log")"
   interface=$(inside "$host" ip -o addr show to "$(address "$host")" | awk '{print $2}')
   {
-    printf '%s\n' defaults '  mode tcp' '  timeout connect 5s' '  timeout client 1h' '  timeout server 1h' \
+    printf '%s\n' defaults '  mode tcp' '  option redispatch' '  timeout connect 5s' '  timeout client 1h' '  timeout server 1h' \
       'frontend apiserver' '  bind *:8443' '  default_backend apiservers' 'backend apiservers' '  option httpchk GET /healthz'
     for plane in $planes; do echo "  server $plane $(address "$plane"):6443 check check-ssl verify none"; done
   } | put "$host" /etc/haproxy/haproxy.cfg

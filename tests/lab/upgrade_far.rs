@@ -215,16 +215,7 @@ fn kubeadm_goes_from_1_33_to_1_36() {
         lab.sh("node4", "cat /var/lib/kubelet/kubeadm-flags.env")
             .contains("pod-infra")
     );
-    let settings = cluster.kubectl(&[
-        "get",
-        "-n",
-        "kube-system",
-        "cm/kubelet-config",
-        "-o",
-        "yaml",
-    ]);
-    let kind = "\n    kind: KubeletConfiguration\n";
-    cluster.apply(&settings.replace(kind, &format!("{kind}    failCgroupV1: false\n")));
+    cluster.allow_cgroup_v1();
     let image = format!(
         "--etcd-image={}",
         lab.run(&["etcd-image", "3.5.37", "node1"]).trim_end()

@@ -1,6 +1,6 @@
 //! Kubernetes on six hosts of the lab, a service on it that has to go on, and who notices when it doesn't.
 
-use super::{TestLab, finish};
+use super::{TestLab, finish, wait_for};
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead, BufReader, Lines, Write};
@@ -224,14 +224,19 @@ impl KubeCluster {
 
     #[track_caller]
     pub fn until(&self, what: &str, is_so: impl Fn() -> bool) {
-        let begin = Instant::now();
-        while !is_so() {
-            assert!(
-                begin.elapsed() < Duration::from_secs(120),
-                "not in time: {what}"
-            );
-            std::thread::sleep(Duration::from_millis(700));
-        }
+        wait_for(what, Duration::from_secs(120), is_so);
+    }
+
+    /// The kubelets' configuration in kubeadm's ConfigMap, as YAML.
+    pub fn read_kubelet_settings(&self) -> String {
+        self.kubectl(&["get", "-n", "kube-system", "cm/kubelet-config", "-o=yaml"])
+    }
+
+    /// From 1.35 on, a kubelet doesn't start with cgroup v1 unless its configuration allows that.
+    pub fn allow_cgroup_v1(&self) {
+        let kind = "\n    kind: KubeletConfiguration\n";
+        let allowing = format!("{kind}    failCgroupV1: false\n");
+        self.apply(&self.read_kubelet_settings().replace(kind, &allowing));
     }
 
     /// The application runs, on workers only.

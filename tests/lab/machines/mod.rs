@@ -629,6 +629,15 @@ pub fn remove_signature(set: &Path) {
 }
 
 /// Permissions of a file on this machine.
+#[track_caller]
+pub fn wait_for(what: &str, limit: Duration, is_so: impl Fn() -> bool) {
+    let begin = Instant::now();
+    while !is_so() {
+        assert!(begin.elapsed() < limit, "not in time: {what}");
+        std::thread::sleep(Duration::from_millis(700));
+    }
+}
+
 pub fn mode(path: &Path) -> u32 {
     fs::metadata(path).expect("it is there").mode() & 0o7777
 }

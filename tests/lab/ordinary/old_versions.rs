@@ -186,14 +186,8 @@ fn one_upgrade_goes_from_1_20_to_1_25() {
     upgrade_under_a_writer(&cluster, V1_25, &[]);
 }
 
-fn read_kubelet_settings(cluster: &KubeCluster) -> String {
-    cluster.kubectl(&["get", "-n", "kube-system", "cm/kubelet-config", "-o=yaml"])
-}
-
-fn allow_cgroup_v1(cluster: &KubeCluster) {
-    let kind = "\n    kind: KubeletConfiguration\n";
-    let allowing = format!("{kind}    failCgroupV1: false\n");
-    cluster.apply(&read_kubelet_settings(cluster).replace(kind, &allowing));
+fn accept_cgroup_v1(cluster: &KubeCluster) {
+    cluster.allow_cgroup_v1();
     cluster.0.write(
         "group_vars/all/preflight.yml",
         "kubeadm_ignore_preflight_errors: [SystemVerification]\n",
@@ -212,12 +206,12 @@ fn upgrades_go_from_1_29_to_1_37() {
         .says(5, &["3.5.24"]);
 
     if lab.sh("node1", "stat -fc %T /sys/fs/cgroup") != "cgroup2fs" {
-        allow_cgroup_v1(&cluster);
+        accept_cgroup_v1(&cluster);
         lab.kopsrun(&["upgrade", "--to=1.37", &etcd, "--yes"])
             .says(5, &["removes the setting failCgroupV1", "--to 1.34"]);
         upgrade_under_a_writer(&cluster, NEW, &[]);
-        assert!(!read_kubelet_settings(&cluster).contains("failCgroupV1"));
-        allow_cgroup_v1(&cluster);
+        assert!(!cluster.read_kubelet_settings().contains("failCgroupV1"));
+        accept_cgroup_v1(&cluster);
     }
 
     upgrade_under_a_writer(&cluster, V1_37, &[&etcd]);

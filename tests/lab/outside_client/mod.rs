@@ -3,9 +3,8 @@
 #![allow(clippy::print_stdout, reason = "figures for people")]
 
 use crate::likeness::assert_healthy;
-use crate::machines::kubernetes::{KubeCluster, NODES, OLD, PLANES};
-use crate::machines::{TestLab, finish};
-use crate::systems::wait_for;
+use crate::machines::kubernetes::{KubeCluster, NODES, OLD};
+use crate::machines::{TestLab, finish, wait_for};
 use serde::Deserialize;
 use serde_json::json;
 use std::process::Stdio;
@@ -76,16 +75,6 @@ fn start_metallb(cluster: &KubeCluster) {
     assert_healthy(cluster, "the start of MetalLB");
 }
 
-/// As kubeadm's guide has it: haproxy tries another API server if one refuses the connection.
-fn allow_redispatch(lab: &TestLab) {
-    for host in PLANES {
-        lab.sh(
-            host,
-            "sed -i '/^defaults/a\\  option redispatch' /etc/haproxy/haproxy.cfg && systemctl reload haproxy",
-        );
-    }
-}
-
 fn record_requests(lab: &TestLab, title: &str, operation: impl FnOnce()) -> ClientReport {
     let mut command = lab.inside("python3");
     command
@@ -117,7 +106,7 @@ fn reboot_by_hand(cluster: &KubeCluster, host: &str) {
     cluster.kubectl(&["drain", host, "--ignore-daemonsets"]);
     cluster.0.run(&["reboot", host]);
     // systemd may wait 90 seconds for an API server that has lost its etcd.
-    wait_for("the node is back", || {
+    wait_for("the node is back", Duration::from_secs(300), || {
         let now = read_boot();
         now != before && now.ends_with("True")
     });
@@ -141,7 +130,6 @@ fn a_patch_costs_fewer_requests_than_drain_and_reboot() {
     let hosts = &NODES[..5];
     let cluster = KubeCluster::of_lab(TestLab::with("outside", &format!("balanced-{OLD}"), hosts));
     let lab = &cluster.0;
-    allow_redispatch(lab);
     start_metallb(&cluster);
 
     let by_hand = record_requests(lab, "kubectl drain and reboot", || {

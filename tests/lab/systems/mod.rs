@@ -8,8 +8,8 @@ mod vagrant;
 
 use crate::cluster_check::ClusterCheck;
 use crate::machines::kubernetes::{NEW, OLD};
-use crate::machines::{FinishedCommand, TestLab};
-use std::time::{Duration, Instant};
+use crate::machines::{FinishedCommand, TestLab, wait_for};
+use std::time::Duration;
 
 const PLANE: [&str; 1] = ["node1"];
 const NODES: [&str; 3] = ["node1", "node2", "node3"];
@@ -42,14 +42,8 @@ fn two_machines(name: &str, system: &str) -> TestLab {
     lab
 }
 
-#[track_caller]
-pub fn wait_for(what: &str, is_so: impl Fn() -> bool) {
-    let begin = Instant::now();
-    while !is_so() {
-        assert!(begin.elapsed() < Duration::from_secs(900), "never: {what}");
-        std::thread::sleep(Duration::from_millis(500));
-    }
-}
+/// An emulated machine takes minutes to boot.
+const BOOT_LIMIT: Duration = Duration::from_secs(900);
 
 fn read_node(lab: &TestLab, node: &str, path: &str) -> String {
     lab.patiently(&[
@@ -64,7 +58,7 @@ fn read_node(lab: &TestLab, node: &str, path: &str) -> String {
 
 /// After its machine has died.
 fn replace_worker(lab: &TestLab, node: &str) {
-    wait_for("the node is silent", || {
+    wait_for("the node is silent", BOOT_LIMIT, || {
         read_node(
             lab,
             node,

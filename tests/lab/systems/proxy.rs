@@ -1,10 +1,11 @@
 //! A cluster whose only way out is a proxy, with a package manager that is busy at the wrong moments.
 
 use super::{
-    NODES, PLANE, QUICKLY, create_add_and_replace, read_node, run, two_machines, upgrade, wait_for,
+    BOOT_LIMIT, NODES, PLANE, QUICKLY, create_add_and_replace, read_node, run, two_machines,
+    upgrade,
 };
 use crate::cluster_check::ClusterCheck;
-use crate::machines::{PASSWORD, TestLab, finish};
+use crate::machines::{PASSWORD, TestLab, finish, wait_for};
 use std::fs;
 use std::time::Duration;
 
@@ -81,11 +82,11 @@ fn upgrade_waits_for_dpkg_before_the_drain(lab: &TestLab) {
         let has_begun = |node: &str| {
             upgrade.is_finished() || lab.recorded("step_started", &format!("upgrade-{node}"))
         };
-        wait_for("the first node's turn", || has_begun("node1"));
+        wait_for("the first node's turn", BOOT_LIMIT, || has_begun("node1"));
         for host in workers {
             lab.sh(host, OCCUPY);
         }
-        wait_for("a worker's turn", || {
+        wait_for("a worker's turn", BOOT_LIMIT, || {
             workers.iter().any(|host| has_begun(host))
         });
         std::thread::sleep(Duration::from_secs(30));

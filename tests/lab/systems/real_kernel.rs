@@ -1,11 +1,11 @@
 //! A worker under QEMU: cgroup v2, modules, swap, AppArmor, and a reboot into another kernel.
 
 use super::{
-    NODES, PLANE, QUICKLY, read_node, replace_worker, run, start_empty, two_machines, upgrade,
-    wait_for,
+    BOOT_LIMIT, NODES, PLANE, QUICKLY, read_node, replace_worker, run, start_empty, two_machines,
+    upgrade,
 };
 use crate::cluster_check::ClusterCheck;
-use crate::machines::{TestLab, finish};
+use crate::machines::{TestLab, finish, wait_for};
 
 const ADD: [&str; 3] = ["add-node", "node3", "--plan"];
 
@@ -74,7 +74,9 @@ fn switch_to_ipvs(lab: &TestLab) {
 fn assert_ipvs_serves(lab: &TestLab, after: &str) {
     // 10.233.0.1:443
     let count = "grep -cs 0AE90001:01BB /proc/net/ip_vs || true";
-    wait_for("IPVS has the Services", || lab.sh("node3", count) == "1");
+    wait_for("IPVS has the Services", BOOT_LIMIT, || {
+        lab.sh("node3", count) == "1"
+    });
     ClusterCheck::of(lab, &PLANE, &NODES)
         .with_slow_pods()
         .assert_healthy(after);

@@ -1,9 +1,9 @@
 //! `vagrant/`. No provider works without a hypervisor, so its inventory and its provisioning run against hosts of the lab.
 
-use super::{run, start_empty, wait_for};
+use super::{BOOT_LIMIT, run, start_empty};
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::machines::kubernetes::PLANES;
-use crate::machines::{TestLab, finish};
+use crate::machines::{TestLab, finish, wait_for};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -101,7 +101,7 @@ fn its_inventory_gives_a_cluster_in_which_node4_is_replaced() {
     };
     check(&lab, "apply");
     bring_up(&mut lab, "node4");
-    wait_for("node4 is silent", || {
+    wait_for("node4 is silent", BOOT_LIMIT, || {
         lab.patiently(&["kubectl", "get", "node", "node4"])
             .contains("NotReady")
     });
