@@ -10,7 +10,30 @@ use std::collections::BTreeMap;
 use std::fs;
 
 /// The tests that fail on every cluster of the lab, each with its cause.
-const CANT_PASS: [(&str, &str); 0] = [];
+const CANT_PASS: [(&str, &str); 5] = [
+    (
+        "HostPort validates that there is no conflict",
+        "the lab's network add-on doesn't call the plugin portmap",
+    ),
+    (
+        "ConfigMap should be consumable via the environment",
+        DROPPED_VARIABLE,
+    ),
+    (
+        "ConfigMap should be consumable as environment variable names with various",
+        DROPPED_VARIABLE,
+    ),
+    (
+        "Secrets should be consumable via the environment",
+        DROPPED_VARIABLE,
+    ),
+    (
+        "Secrets should be consumable as environment variable names variable names",
+        DROPPED_VARIABLE,
+    ),
+];
+const DROPPED_VARIABLE: &str =
+    "the shell of Debian's busybox drops variables with a hyphen in their name";
 
 /// The result of one run of the suite.
 struct SuiteReport {
