@@ -30,6 +30,7 @@ pub fn is_usual_socket(endpoint: &str) -> bool {
         "/run/containerd/containerd.sock",
         "/run/crio/crio.sock",
         "/run/cri-dockerd.sock",
+        "/run/dockershim.sock",
     ]
     .contains(&path)
 }
