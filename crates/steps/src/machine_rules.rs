@@ -28,6 +28,8 @@ pub struct KubeletMachine {
     pub refuses_cgroups: bool,
     /// True if the machine's kubeadm would skip a minor version.
     pub skips_kubeadm: bool,
+    /// True if kubeadm will look for the runtime's socket in an annotation that the Node lacks.
+    pub lacks_socket_annotation: bool,
     /// True if dnf's versionlock would prevent the installation of the new packages.
     pub has_version_lock: bool,
     pub has_selinux: bool,
@@ -73,7 +75,7 @@ const LATER: u32 = u32::MAX;
 /// The newest minor version whose release notes were read for these rules.
 pub const NEWEST_KNOWN_MINOR: u32 = 37;
 
-const RULES: [MachineRule; 13] = [
+const RULES: [MachineRule; 14] = [
     // apt's holds need no rule: they are lifted and set again. A dnf lock names its version, so dnf
     // would later go back to that version.
     MachineRule {
@@ -88,6 +90,13 @@ const RULES: [MachineRule; 13] = [
         applies: |machine| machine.skips_kubeadm,
         refuses: false,
         text: "kubeadm would skip a minor version, which it doesn't support; if the kubelet doesn't start, replace the node",
+    },
+    // GetNodeRegistration in https://github.com/kubernetes/kubernetes/blob/v1.31.4/cmd/kubeadm/app/util/config/cluster.go
+    MachineRule {
+        minors: 0..=LATER,
+        applies: |machine| machine.lacks_socket_annotation,
+        refuses: true,
+        text: "its Node lacks an annotation that kubeadm needs before 1.34; set it to the socket of its container runtime, as on the other nodes: kubectl annotate node NAME kubeadm.alpha.kubernetes.io/cri-socket=SOCKET",
     },
     // https://kubernetes.io/docs/tasks/administer-cluster/migrating-from-dockershim/
     MachineRule {

@@ -4,13 +4,13 @@
 use super::kubernetes_change::UpgradeTarget;
 use super::provisioner::KubeletServer;
 use kopsrun_cluster::ReleaseVersion;
-use kopsrun_cluster::kube::system_info;
+use kopsrun_cluster::kube::{annotations, system_info};
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_facts::api_route::NodeRoute;
 use kopsrun_facts::configuration::documents::DocumentKind;
 use kopsrun_facts::kubelet_setup::KubeletSetup;
 use kopsrun_facts::machine::check_node_layout;
-use kopsrun_facts::template::container_runtime::uses_dockershim;
+use kopsrun_facts::template::container_runtime::{SOCKET_ANNOTATION, uses_dockershim};
 use kopsrun_state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::suggest_options;
@@ -306,6 +306,12 @@ fn describe_machine(
         .kubeadm
         .zip(route.first())
         .is_some_and(|(installed, first)| installed.minor < first.minor.saturating_sub(1));
+    let needs_annotation = by_kubeadm && route.first().is_some_and(|first| first.minor < 34);
+    let lacks_annotation = node.is_some_and(|node| {
+        !annotations(node)
+            .use_for_this_node_only()
+            .contains_key(SOCKET_ANNOTATION)
+    });
 
     Ok(KubeletMachine {
         host: host.name.to_owned(),
@@ -316,6 +322,7 @@ fn describe_machine(
         has_dockershim,
         refuses_cgroups: setup.has_cgroup_v1 && !allows_cgroup_v1?,
         skips_kubeadm: by_kubeadm && skips_minor,
+        lacks_socket_annotation: needs_annotation && lacks_annotation,
         has_version_lock: by_kubeadm && setup.has_version_lock,
         has_selinux: setup.has_selinux,
         has_containerd_format_1: setup.has_containerd_format_1,
