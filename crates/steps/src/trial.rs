@@ -65,7 +65,15 @@ fn plan_step(cx: &RunContext, id: &str, subject: &str, trial: TrialStart) -> Pla
 
 async fn run(context: &TrialContext) -> Result<String, OperationError> {
     let TrialContext { cx, trial } = context;
-    match trial.run(&cx.site, cx.wait()).await {
+    let result = trial.run(&cx.site, cx.wait()).await.map_err(|why| {
+        if why.message.contains("unknown flag") {
+            why.hint("a flag that no node has yet comes from the inventory, or from the ConfigMap kubeadm-config: remove it there")
+        } else {
+            why
+        }
+    });
+
+    match result {
         Ok(result) => Ok(format!("{result}; {NOT_SHOWN}")),
         Err(why) if cx.stop.is_cancelled() => Err(why),
         Err(why) => Err(why.hint(suggest_options(

@@ -181,6 +181,11 @@ pub async fn find_objection(remote: &RemoteHost, documents: &str) -> Option<Stri
 
 /// Turns kubeadm's validation error into a failure that names the inventory variable.
 pub fn explain_invalid(why: &str) -> OperationError {
+    // No variable is wrong if this kubeadm can check none.
+    if why.contains("only kubeadm 1.28 and newer") {
+        return OperationError::new(why.to_owned());
+    }
+
     let kind = [
         ("KubeletConfiguration", DocumentKind::Kubelet),
         ("KubeProxyConfiguration", DocumentKind::Proxy),

@@ -20,6 +20,11 @@ const MAX_SHOWN: usize = 30;
 /// part of the settings.
 pub(crate) const EDITS_IN_THE_WAY: &str =
     "kubeadm would undo changes that were made by hand on the nodes";
+/// How to keep edits where `apply` changes no settings, because kubeadm can't check them.
+const KEEPING_BEFORE_1_28: [&str; 2] = [
+    "to keep the edits, put them into the ConfigMaps kubeadm-config and kubelet-config (before 1.24: kubelet-config-1.NN) in kube-system",
+    "to keep a kubelet setting on one node, move it from config.yaml to a flag in KUBELET_EXTRA_ARGS, in /etc/default/kubelet or /etc/sysconfig/kubelet",
+];
 
 /// A preview of the files that kubeadm will write.
 #[derive(Default)]
@@ -106,12 +111,20 @@ pub(super) fn check(
             .is_some_and(|flag| flag == encryption::FLAG || flag == "service-account-issuer")
     });
     if !lines.is_empty() && (is_vital || !discard) {
-        lines.extend(advise_keeping(
-            nodes().map(|(host, node)| (host, &*node.edits)),
-        ));
-        let message = EDITS_IN_THE_WAY.to_owned();
-        return Err(OperationError::new(message).hints(lines)
-        .hint(suggest_command("when the inventory has them, they are kept after", "kopsrun apply"))
+        let refusal = OperationError::new(EDITS_IN_THE_WAY.to_owned()).hints(lines);
+        let refusal = if targets.iter().all(|target| target.before.minor < 28) {
+            refusal.hints(KEEPING_BEFORE_1_28)
+        } else {
+            refusal
+                .hints(advise_keeping(
+                    nodes().map(|(host, node)| (host, &*node.edits)),
+                ))
+                .hint(suggest_command(
+                    "when the inventory has them, they are kept after",
+                    "kopsrun apply",
+                ))
+        };
+        return Err(refusal
         .hint(if is_vital { "without the encryption configuration or a service account issuer, Secrets or tokens would be lost: --discard-edits doesn't drop those".into() } else { suggest_options("to lose them, add", "--discard-edits") })
         .into());
     }

@@ -233,9 +233,6 @@ pub(super) fn complete_versions(
     cli_options: &UpgradeOptions,
     state: &ClusterState,
 ) -> PlanResult<UpgradeOptions> {
-    /// Limits the number of intermediate versions, because a host may report any version.
-    const MAX_STOPS: usize = 20;
-
     let mut options = cli_options.clone();
     if options.back {
         return Ok(options);
@@ -264,7 +261,7 @@ pub(super) fn complete_versions(
         .filter_map(|text| Some(ReleaseVersion::parse(text)?.minor))
         .collect();
 
-    let stops = (first..to.minor).take(MAX_STOPS);
+    let stops = (first..to.minor).take(super::route::MAX_STOPS);
     let releases = stops.filter(|minor| !named.contains(minor)).map(|minor| {
         let stop = ReleaseVersion {
             minor,

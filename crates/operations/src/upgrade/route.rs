@@ -5,6 +5,9 @@ use super::version_skew;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_step_engine::OperationError;
 
+/// Limits the number of intermediate versions, because a host may report any version.
+pub(super) const MAX_STOPS: usize = 20;
+
 pub(super) fn parse_version(text: &str) -> Result<ReleaseVersion, OperationError> {
     ReleaseVersion::parse(text)
         .ok_or_else(|| OperationError::new(format!("'{text}' is not a version like v1.34.2")))
@@ -45,10 +48,9 @@ pub(super) fn route(
     else {
         return Ok(route);
     };
-    // A host may report any version, so the list is limited: a few entries suffice for the hint.
     let missing: Vec<String> = (now.minor.saturating_add(1)..to.minor)
         .filter(|minor| !route.iter().any(|version| version.minor == *minor))
-        .take(10)
+        .take(MAX_STOPS)
         .map(|minor| format!("--via v{}.{minor}.N", to.major))
         .collect();
 
