@@ -95,6 +95,7 @@ fn a_slow_worker_does_not_hold_up_the_others() {
     let cluster = KubeCluster::on("upgrade-slow", OLD, &FOUR_WORKERS);
     let lab = &cluster.0;
     provide_new_version(lab);
+    locked_feature_gate_stops_the_upgrade(lab, "node6");
     // node4 is the canary. node5 has its place, without a cordon yet, until node7 has its new version.
     lab.write(
         "before.yml",
@@ -298,4 +299,23 @@ fn a_node_that_never_gets_ready_goes_back(cluster: &KubeCluster) {
     lab.kopsrun(&back.map(|word| if word == OLD { "v1.33.1" } else { word }))
         .says(2, &["Check that the host has the target version"]);
     cluster.nobody_is_held();
+}
+
+/// The kubelet of `OLD` accepts this value, and that of `NEW` doesn't start with it.
+pub fn locked_feature_gate_stops_the_upgrade(lab: &TestLab, host: &str) {
+    let config = lab.sh(
+        host,
+        r"tr '\0' '\n' </proc/$(pidof kubelet)/cmdline | sed -n 's/^--config=//p'",
+    );
+    lab.sh(host, &format!(r"cp {config} /root/kubelet.yaml; printf 'featureGates:\n  NodeSwap: false\n' >>{config}"));
+
+    lab.kopsrun(&upgrade(&["--without-backup", "--discard-edits"]))
+        .says(2, &[host, "cannot set feature gate NodeSwap to false"]);
+
+    let nodes = lab.run(&["kubectl", "get", "nodes"]);
+    assert!(
+        !nodes.contains(NEW) && !nodes.contains("SchedulingDisabled"),
+        "{nodes}"
+    );
+    lab.sh(host, &format!("cp /root/kubelet.yaml {config}"));
 }

@@ -65,6 +65,27 @@
   when: not kubernetes_bundle.stat.exists
   tags: [stage, stage-back]
 
+- name: Check the kubelet's feature gates
+  import_role:
+    name: feature_gates
+  vars:
+    feature_gates_find_binary: |
+      # A package that is installed already was not downloaded.
+      new=$(command -v kubelet)
+      if [ "$("$new" --version)" != "Kubernetes {{ kube_version }}" ]; then
+        set -- /var/cache/apt/archives /var/cache/dnf /var/cache/libdnf5 /var/lib/kopsrun/bundle
+        package=$(find "$@" -type f -user root -name 'kubelet[-_]{{ kubernetes_package_version }}[-_]*' 2>/dev/null | grep -m 1 -E '[.](deb|rpm)$') ||
+          { echo "the feature gates can't be checked: the new kubelet's package is in none of $*" >&2; exit 1; }
+        new={{ kubernetes_kept }}/new-kubelet
+        trap 'rm -f "$new"' EXIT
+        mkdir -p {{ kubernetes_kept }}
+        case $package in
+          *.deb) dpkg-deb --fsys-tarfile "$package" ;;
+          *) rpm2archive - <"$package" | gzip -d ;;
+        esac | tar -xO ./usr/bin/kubelet >"$new" && chmod 700 "$new" || exit 1
+      fi
+  tags: stage
+
 - name: Upgrade the node
   import_tasks: swap.yml
   tags: swap

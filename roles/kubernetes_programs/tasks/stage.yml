@@ -23,23 +23,23 @@
   changed_when: false
   failed_when: kubernetes_told.rc != 0 or kubernetes_told.stdout.split(' ')[-1] != kube_version
 
-# The binaries parse flags before they print their version, but feature gates only later. A gate not found in the binary is unknown.
-# In a configuration file, only feature gates begin with a capital letter.
-- name: Check current flags and feature gates
+# The binaries parse flags before they print their version, but feature gates only later.
+- name: Check the current flags
   shell:
     cmd: |
-      refuse() { echo "$service {{ kube_version }} wouldn't start, $1; remove it and restart the service" >&2; exit 1; }
       while read -r service _; do
         new={{ kubernetes_kept }}/{{ kube_version }}/$service
         pid=$(systemctl show --property MainPID --value "$service.service")
         [ "$pid" != 0 ] || continue
         unknown=$(tail -z -n +2 "/proc/$pid/cmdline" | xargs -0 "$new" --version 2>&1 | grep -m 1 -oE 'unknown flag: [a-z0-9_-]+')
-        [ -z "$unknown" ] || refuse "$unknown"
-        value() { tr '\0' ' ' <"/proc/$pid/cmdline" | grep -oE -e "--$1[= ][^ ]+" | sed "s/^--$1.//"; }
-        for gate in $({ value feature-gates | tr , '\n' | tr '=' :; value config | xargs -r cat 2>/dev/null; } |
-          sed -nE 's/^ *"?([A-Z][A-Za-z0-9]+)"?: *(true|false).*/\1/p'); do
-          grep -qaF "$gate" "$new" || refuse "unknown feature gate: $gate"
-        done
+        [ -z "$unknown" ] || { echo "$service {{ kube_version }} wouldn't start, $unknown; remove it and restart the service" >&2; exit 1; }
       done
     stdin: "{{ kubernetes_started.stdout }}"
   changed_when: false
+
+- name: Check the current feature gates
+  import_role:
+    name: feature_gates
+  vars:
+    feature_gates_services: "{{ kubernetes_started.stdout }}"
+    feature_gates_find_binary: "new={{ kubernetes_kept }}/{{ kube_version }}/$service"

@@ -62,7 +62,7 @@ fn worker_is_patched(cluster: &KubeCluster) {
     assert_healthy(cluster, "a patch");
 }
 
-fn run_daily_jobs(name: &str, version: &str) {
+fn run_daily_jobs(name: &str, version: &str) -> KubeCluster {
     let mut cluster = start_old_cluster(name, version);
     run_case!(doctor_finds_no_fault(&cluster));
     run_case!(backup_is_restored(&cluster));
@@ -70,12 +70,54 @@ fn run_daily_jobs(name: &str, version: &str) {
     run_case!(node_is_replaced(&mut cluster, "node3"));
     run_case!(certificates_are_renewed(&cluster));
     run_case!(worker_is_patched(&cluster));
+    cluster
+}
+
+fn obstacles_of_an_upgrade_are_named(cluster: &KubeCluster) {
+    let lab = &cluster.0;
+    let upgrade = ["upgrade", "--to=1.22", "--without-backup", "--yes"];
+    let socket = "kubeadm.alpha.kubernetes.io/cri-socket";
+
+    cluster.kubectl(&["annotate", "node", "node2", &format!("{socket}-")]);
+    lab.sh(
+        "node4",
+        "echo 'maxPods: 150' >>/var/lib/kubelet/config.yaml",
+    );
+    let refused = lab.kopsrun(&upgrade);
+    refused.says(
+        5,
+        &["node2: its Node lacks an annotation", "KUBELET_EXTRA_ARGS"],
+    );
+    assert!(
+        !refused.text().contains("node3: its Node lacks"),
+        "{refused}"
+    );
+
+    cluster.kubectl(&[
+        "annotate",
+        "node",
+        "node2",
+        &format!("{socket}=/var/run/dockershim.sock"),
+    ]);
+    let set_flags = |flags: &str| {
+        lab.sh("node4", &format!("echo 'KUBELET_EXTRA_ARGS=\"{flags}\"' >/etc/default/kubelet; systemctl restart kubelet"));
+    };
+    lab.sh("node4", "sed -i /^maxPods/d /var/lib/kubelet/config.yaml");
+    set_flags("--max-pods=150 --feature-gates=VolumeSnapshotDataSource=true");
+    lab.kopsrun(&upgrade)
+        .says(2, &["unrecognized feature gate: VolumeSnapshotDataSource"]);
+
+    assert_eq!(cluster.kubelets(), [V1_20; 4].join(" "));
+    set_flags("--max-pods=150");
 }
 
 #[test]
 #[ignore = "make test-long"]
 fn daily_jobs_work_on_1_20() {
-    run_daily_jobs("old20", V1_20);
+    let cluster = run_daily_jobs("old20", V1_20);
+    run_case!(obstacles_of_an_upgrade_are_named(&cluster));
+    // kubeadm must accept the nodes that kopsrun has joined.
+    upgrade_under_a_writer(&cluster, "v1.21.2", &[]);
 }
 
 #[test]

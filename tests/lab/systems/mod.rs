@@ -9,6 +9,7 @@ mod vagrant;
 use crate::cluster_check::ClusterCheck;
 use crate::machines::kubernetes::{NEW, OLD};
 use crate::machines::{FinishedCommand, TestLab, wait_for};
+use crate::upgrade::locked_feature_gate_stops_the_upgrade;
 use std::time::Duration;
 
 const PLANE: [&str; 1] = ["node1"];
@@ -103,6 +104,7 @@ fn cluster_lives_on_rpm(system: &str) {
     lab.kopsrun(&["upgrade", "--to", NEW, "--plan", "--without-backup"])
         .says(5, &["node2: dnf's versionlock", UNLOCK]);
     lab.sh("node2", UNLOCK);
+    locked_feature_gate_stops_the_upgrade(&lab, "node2");
     upgrade(&lab);
     run(&lab, &format!("patch {QUICKLY}"));
     for host in NODES {
