@@ -115,6 +115,11 @@ fn obstacles_of_an_upgrade_are_named(cluster: &KubeCluster) {
 #[ignore = "make test-long"]
 fn daily_jobs_work_on_1_20() {
     let cluster = run_daily_jobs("old20", V1_20);
+    // The patch has put the node's package sources aside.
+    cluster.0.sh(
+        "node4",
+        "mv -T /root/sources.list.d /etc/apt/sources.list.d",
+    );
     run_case!(obstacles_of_an_upgrade_are_named(&cluster));
     // kubeadm must accept the nodes that kopsrun has joined.
     upgrade_under_a_writer(&cluster, "v1.21.2", &[]);
