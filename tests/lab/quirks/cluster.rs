@@ -50,7 +50,12 @@ impl<'a> QuirkyCluster<'a> {
         };
         // After the quirks: stale data that they leave behind lack it.
         cluster.put("old");
-        cluster.members = cluster.list_members(&["name", "peerURLs", "clientURLs"]);
+        // A kubelet restarts etcd when it finds a copy of the manifest.
+        let begin = Instant::now();
+        while cluster.members.is_empty() {
+            assert!(begin.elapsed().as_secs() < 120, "etcd lists no members");
+            cluster.members = cluster.list_members(&["name", "peerURLs", "clientURLs"]);
+        }
         let faults = cluster.await_health();
         assert!(faults.is_empty(), "the lab's own cluster: {faults:?}");
         cluster
