@@ -628,9 +628,9 @@ pub fn remove_signature(set: &Path) {
     std::fs::remove_file(set.join("manifest.json.sig")).ok();
 }
 
-/// Permissions of a file on this machine.
+/// Asks until the answer is yes, and fails after `limit`.
 #[track_caller]
-pub fn wait_for(what: &str, limit: Duration, is_so: impl Fn() -> bool) {
+pub fn wait_for(what: &str, limit: Duration, mut is_so: impl FnMut() -> bool) {
     let begin = Instant::now();
     while !is_so() {
         assert!(begin.elapsed() < limit, "not in time: {what}");
@@ -638,6 +638,7 @@ pub fn wait_for(what: &str, limit: Duration, is_so: impl Fn() -> bool) {
     }
 }
 
+/// Permissions of a file on this machine.
 pub fn mode(path: &Path) -> u32 {
     fs::metadata(path).expect("it is there").mode() & 0o7777
 }

@@ -1,7 +1,7 @@
 //! A cluster with the quirks of a row, and what is known of it without asking kopsrun.
 
 use super::table::QuirkRow;
-use crate::machines::{FinishedCommand, TestLab, finish};
+use crate::machines::{FinishedCommand, TestLab, finish, wait_for};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -51,11 +51,10 @@ impl<'a> QuirkyCluster<'a> {
         // After the quirks: stale data that they leave behind lack it.
         cluster.put("old");
         // A kubelet restarts etcd when it finds a copy of the manifest.
-        let begin = Instant::now();
-        while cluster.members.is_empty() {
-            assert!(begin.elapsed().as_secs() < 120, "etcd lists no members");
+        wait_for("etcd lists its members", Duration::from_secs(120), || {
             cluster.members = cluster.list_members(&["name", "peerURLs", "clientURLs"]);
-        }
+            !cluster.members.is_empty()
+        });
         let faults = cluster.await_health();
         assert!(faults.is_empty(), "the lab's own cluster: {faults:?}");
         cluster
