@@ -146,6 +146,22 @@ async fn the_lock_is_held_by_one_and_goes_with_its_holder() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_lock_is_released_after_its_member_has_restarted() {
+    let mut cluster = LocalCluster::start(1);
+    let etcd = open_healthy(&cluster).await;
+    let lock = ClusterLock::take(etcd, "run a".into(), |_| false).await;
+    let lock = lock.expect("free");
+
+    cluster.kill(0);
+    cluster.run(0, &cluster.initial(), "existing");
+    let other = open_healthy(&cluster).await;
+    lock.release().await;
+
+    let taken = ClusterLock::take(other, "run b".into(), |_| false).await;
+    taken.expect("free after release");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_majority_the_view_says_so() {
     let mut cluster = LocalCluster::start(3);
     let etcd = open(&cluster).await;

@@ -9,9 +9,13 @@ use etcd_client::{Compare, CompareOp, GetOptions, PutOptions, Txn, TxnOp};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 pub const KEY: &str = "/kopsrun/lock";
 pub const TTL: Duration = Duration::from_secs(30);
+/// How long a failed revocation is tried again. Many operations end just after members have
+/// restarted: then the old connections are broken, or a leader is being elected.
+const REVOKE_PATIENCE: Duration = Duration::from_secs(3);
 
 /// The cluster lock while this process holds it. It is renewed in the background until it is
 /// released or the process ends.
@@ -156,13 +160,22 @@ pub(crate) async fn grant(etcd: &EtcdCluster, ttl: Duration) -> Result<i64, Etcd
     .map(|lease| lease.id())
 }
 
-/// Revokes a lease. Ignores a failure, because the lease expires by itself.
+/// Revokes a lease. Gives up after [`REVOKE_PATIENCE`], because the lease expires by itself.
 pub(crate) async fn revoke(etcd: &EtcdCluster, lease: i64) {
-    etcd.call_any_member("revoke the lease", CALL_LIMIT, |mut client| async move {
-        client.lease_revoke(lease).await
-    })
-    .await
-    .ok();
+    let deadline = Instant::now() + REVOKE_PATIENCE;
+    loop {
+        let result =
+            etcd.call_any_member("revoke the lease", CALL_LIMIT, |mut client| async move {
+                client.lease_revoke(lease).await
+            });
+        let Err(error) = result.await else { return };
+
+        tracing::debug!(%error, "the lease was not revoked");
+        if error.is_final() || Instant::now() >= deadline {
+            return;
+        }
+        tokio::time::sleep(REVOKE_PATIENCE / 6).await;
+    }
 }
 
 /// Writes the lock's key with `lease`, unless another run holds it.
