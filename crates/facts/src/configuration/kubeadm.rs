@@ -27,10 +27,10 @@ case $version in
   *) KUBEADM_INIT_DRYRUN_DIR=$d "$@" --dry-run ;;
 esac >/dev/null
 for name in kube-apiserver kube-controller-manager kube-scheduler; do echo '#kopsrun'; find . -name $name.yaml -exec cat {} +; done"#;
-const VALIDATE: &str = r#"case $version in v1.2[0-7].*)
-  echo "only kubeadm 1.28 and newer can check settings, and this is $version; until then, edit kubeadm's ConfigMaps by hand" >&2; exit 1
-esac
-kubeadm config validate --config config --allow-experimental-api"#;
+/// The minor version from which kubeadm can validate settings. kopsrun changes none before it.
+pub const VALIDATES_FROM: u32 = 28;
+/// The start of the objection of a kubeadm before [`VALIDATES_FROM`].
+const TOO_OLD: &str = "this kubeadm is too old to check settings";
 
 /// The annotation from which `kubeadm upgrade` reads the address of a node's API server.
 const ENDPOINT: &str = "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint";
@@ -175,15 +175,22 @@ pub async fn validate(
 /// Returns why the node's kubeadm finds the result of [`format_documents`] invalid, or `None` if it
 /// accepts it.
 pub async fn find_objection(remote: &RemoteHost, documents: &str) -> Option<String> {
-    let answer = run_script(remote, documents, &PatchFiles::new(), VALIDATE).await;
+    let script = format!(
+        r#"minor=${{version#v1.}}
+[ "${{minor%%.*}}" -ge {VALIDATES_FROM} ] || {{ echo "{TOO_OLD}: $version" >&2; exit 1; }}
+kubeadm config validate --config config --allow-experimental-api"#
+    );
+    let answer = run_script(remote, documents, &PatchFiles::new(), &script).await;
     answer.err()
 }
 
 /// Turns kubeadm's validation error into a failure that names the inventory variable.
 pub fn explain_invalid(why: &str) -> OperationError {
     // No variable is wrong if this kubeadm can check none.
-    if why.contains("only kubeadm 1.28 and newer") {
-        return OperationError::new(why.to_owned());
+    if why.starts_with(TOO_OLD) {
+        return OperationError::new(why.to_owned()).hint(format!(
+            "before 1.{VALIDATES_FROM}, edit kubeadm's ConfigMaps by hand"
+        ));
     }
 
     let kind = [
@@ -211,6 +218,12 @@ pub fn explain_invalid(why: &str) -> OperationError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_old_kubeadm_is_no_fault_of_a_variable() {
+        let objection = format!("{TOO_OLD}: v1.23.17");
+        assert_eq!(explain_invalid(&objection).message, objection);
+    }
 
     #[test]
     fn misspelt_key_gets_a_suggestion() {

@@ -6,7 +6,7 @@ use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_facts::configuration::changes::{CLOSED_PORTS, SettingChange};
 use kopsrun_facts::configuration::documents::DocumentKind;
-use kopsrun_facts::configuration::{advise_keeping, group_by_text};
+use kopsrun_facts::configuration::{advise_keeping, group_by_text, kubeadm};
 use kopsrun_facts::encryption;
 use kopsrun_state::{ClusterState, PlanResult, collect_all};
 use kopsrun_step_engine::OperationError;
@@ -21,7 +21,7 @@ const MAX_SHOWN: usize = 30;
 pub(crate) const EDITS_IN_THE_WAY: &str =
     "kubeadm would undo changes that were made by hand on the nodes";
 /// How to keep edits where `apply` changes no settings, because kubeadm can't check them.
-const KEEPING_BEFORE_1_28: [&str; 2] = [
+const KEEPING_BY_HAND: [&str; 2] = [
     "to keep the edits, put them into the ConfigMaps kubeadm-config and kubelet-config (before 1.24: kubelet-config-1.NN) in kube-system",
     "to keep a kubelet setting on one node, move it from config.yaml to a flag in KUBELET_EXTRA_ARGS, in /etc/default/kubelet or /etc/sysconfig/kubelet",
 ];
@@ -112,8 +112,9 @@ pub(super) fn check(
     });
     if !lines.is_empty() && (is_vital || !discard) {
         let refusal = OperationError::new(EDITS_IN_THE_WAY.to_owned()).hints(lines);
-        let refusal = if targets.iter().all(|target| target.before.minor < 28) {
-            refusal.hints(KEEPING_BEFORE_1_28)
+        let is_old = |target: &&UpgradeTarget| target.before.minor < kubeadm::VALIDATES_FROM;
+        let refusal = if targets.iter().all(is_old) {
+            refusal.hints(KEEPING_BY_HAND)
         } else {
             refusal
                 .hints(advise_keeping(
