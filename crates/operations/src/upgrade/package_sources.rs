@@ -2,9 +2,9 @@
 //! repository for each minor version, so before a minor upgrade a machine's own sources seldom
 //! have the new version. No I/O.
 
-use super::UpgradeOptions;
 use super::plan::{ObservedNode, UpgradeFacts};
 use super::provisioner::choose_provisioner;
+use super::{UpgradeOptions, version_skew};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_facts::host::PREPARED;
 use kopsrun_facts::package_manager::{self, KubernetesRepository};
@@ -226,7 +226,7 @@ fn find_newest(
 /// Returns the options with a full version in `to`, and with a release in `via` for each minor version on the way that the packages have.
 ///
 /// # Errors
-/// `to` is a minor version whose newest release can't be found.
+/// `to` is a minor version that is older than a node's, or whose newest release can't be found.
 pub(super) fn complete_versions(
     site: &ClusterSite,
     facts: &UpgradeFacts,
@@ -238,6 +238,13 @@ pub(super) fn complete_versions(
         return Ok(options);
     }
     if let Some(minor) = parse_minor(&cli_options.to) {
+        // No patch release of an older minor version would help, so none is looked for.
+        let is_newer = |node: &&ObservedNode| node.chosen && node.kubelet.minor > minor.minor;
+        if let Some(node) = facts.nodes.iter().find(is_newer) {
+            let finding = format!("the kubelet on {} runs v{}", node.name, node.kubelet);
+            return Err(version_skew::refuse_downgrade(&finding, &cli_options.to).into());
+        }
+
         let newest = find_newest(site, facts, minor, state)?.ok_or_else(|| {
             OperationError::new(format!("the newest patch release of {} is unknown: no package source of the nodes lists one", cli_options.to))
                 .hint(suggest_options("give the full version, such as", "--to").value(&format!("v{}.{}.1", minor.major, minor.minor)))

@@ -86,6 +86,27 @@ fn a_minor_version_is_not_enough_for_a_node_without_packages() {
 }
 
 #[test]
+fn an_older_minor_version_is_refused_as_a_downgrade() {
+    let cluster = make_cluster("provisioner=binaries");
+    let facts = UpgradeFacts {
+        nodes: vec![ObservedNode {
+            kubelet: parse_version("1.20.15"),
+            ..make_node()
+        }],
+        ..UpgradeFacts::default()
+    };
+    let options = UpgradeOptions {
+        to: "1.19".to_owned(),
+        ..UpgradeOptions::default()
+    };
+
+    let text = PlantedState::new(&cluster.cx).refusal(|state| {
+        package_sources::complete_versions(&cluster.cx.site, &facts, &options, state)
+    });
+    assert_has(&text, "which is newer than 1.19");
+}
+
+#[test]
 fn an_unreachable_node_must_be_repaired_or_left_out() {
     let cluster = TestCluster::new();
     let plan = UpgradePlan {

@@ -51,6 +51,14 @@ fn skew_refusal(why: String) -> OperationError {
     OperationError::new(why).hint(format!("Kubernetes version skew policy: {POLICY}"))
 }
 
+/// Returns the refusal of a version `to` that is older than what `finding` says a node runs.
+pub(super) fn refuse_downgrade(finding: &str, to: &str) -> OperationError {
+    skew_refusal(format!("{finding}, which is newer than {to}")).hint(suggest_options(
+        "you can only roll back to the version that a node had before",
+        "--back",
+    ))
+}
+
 /// Checks that the selected nodes may change to `to` while the others keep their versions. `back`
 /// is true for a rollback to the programs that the nodes had before.
 pub(super) fn check_skew(
@@ -72,14 +80,7 @@ pub(super) fn check_skew(
                 )));
             }
             if !back && now > to {
-                return Err(
-                    skew_refusal(format!("{finding}, which is newer than v{to}")).hint(
-                        suggest_options(
-                            "you can only roll back to the version that a node had before",
-                            "--back",
-                        ),
-                    ),
-                );
+                return Err(refuse_downgrade(&finding, &format!("v{to}")));
             }
             if back && now < to {
                 return Err(OperationError::new(format!(
