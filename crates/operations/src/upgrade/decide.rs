@@ -120,6 +120,7 @@ impl ClusterUpgrade<'_> {
         catch_up: PlanPart,
     ) -> PlanResult<UpgradeFindings> {
         let keeps_chain = check_requirements::needs_cross_certificate(&self.targets, self.state);
+        let etcd_version = plan::check_etcd_version(&self.facts, self.to, &self.options);
         let add_ons = self.check_add_ons();
         let supplies = collect_all(self.plan.versions.iter().map(|one| self.find_supply(one)));
         let machines = self.check_machines();
@@ -129,6 +130,7 @@ impl ClusterUpgrade<'_> {
         let removed_apis = self.describe_removed_apis();
         let backup = self.find_backup();
         PlanChecks::default()
+            .and(&etcd_version)
             .and(&keeps_chain)
             .and(&add_ons)
             .and(&supplies)
@@ -144,6 +146,7 @@ impl ClusterUpgrade<'_> {
         let supplies = supplies?;
         let outlook = outlook?;
         let mut notes = self.plan.notes.clone();
+        notes.extend(etcd_version?);
         if keeps_chain {
             notes.push(check_requirements::CHAIN_NOTE.to_owned());
         }

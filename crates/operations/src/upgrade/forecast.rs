@@ -47,7 +47,9 @@ pub fn forecast_upgrade(
         unchecked: None,
         removed_apis: Vec::new(),
     };
-    match state.compute_once(&["next_upgrade_plan"], || plan(&facts, to, &options)) {
+    let planned = state.compute_once(&["next_upgrade_plan"], || plan(&facts, to, &options));
+    let etcd_version = plan::check_etcd_version(&facts, to, &options).attempt()?;
+    match planned.and_then(|plan| etcd_version.map(|_| plan)) {
         Err(why) => forecast.obstacle = Some(why),
         // Many inventories name a source of the new programs only on the day of the upgrade.
         Ok(plan) => {

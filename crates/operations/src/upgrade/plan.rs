@@ -3,6 +3,7 @@
 use super::{UpgradeOptions, route, version_skew};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_facts::node::disruption_budget::BudgetNode;
+use kopsrun_state::PlanResult;
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::wording::list_some;
 use kopsrun_steps::rolling;
@@ -133,18 +134,25 @@ pub fn plan(
     }
 
     let mut notes = notes(facts, to, options);
-    if !options.back
-        && facts
-            .nodes
-            .iter()
-            .any(|node| node.is_control_plane && node.waits_for(to))
-        && let Some(etcd) = facts.etcd
-    {
-        notes.extend(version_skew::etcd(to, etcd)?);
-    }
     let waves = versions.iter().map(|one| one.waves.len()).sum();
     notes.extend(options.rolling.estimate_time(waves));
     Ok(UpgradePlan { notes, versions })
+}
+
+/// Checks that the API servers of `to` work with etcd. Returns a note if they come with a newer one.
+/// It is no part of [`plan`], so that one refusal can name etcd together with the other obstacles.
+pub(super) fn check_etcd_version(
+    facts: &UpgradeFacts,
+    to: ReleaseVersion,
+    options: &UpgradeOptions,
+) -> PlanResult<Option<String>> {
+    let changes_server = |node: &ObservedNode| node.is_control_plane && node.waits_for(to);
+    match facts.etcd {
+        Some(etcd) if !options.back && facts.nodes.iter().any(changes_server) => {
+            Ok(version_skew::etcd(to, etcd)?)
+        }
+        _ => Ok(None),
+    }
 }
 
 fn waves(

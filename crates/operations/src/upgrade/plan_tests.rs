@@ -24,7 +24,6 @@ fn cluster() -> UpgradeFacts {
     };
     UpgradeFacts {
         nodes: (1..=7).map(node).collect(),
-        etcd: ReleaseVersion::parse("3.4.23"),
         ..UpgradeFacts::default()
     }
 }
@@ -107,7 +106,6 @@ fn a_limit_leaves_the_gates_of_the_whole_cluster() {
 /// Returns a cluster of 1.`from`, and options for 1.`to` through all minor versions between.
 fn long_way(from: u32, to: u32) -> (UpgradeFacts, UpgradeOptions) {
     let mut facts = cluster();
-    facts.etcd = None;
     for node in &mut facts.nodes {
         node.kubelet = version(from);
         node.server = node.server.map(|_| version(from));
