@@ -1,8 +1,8 @@
 //! Several processes that are one run, on real hosts with a real etcd between them. Needs root and the lab.
 
-use crate::machines::{FinishedCommand, TestLab, finish};
+use crate::machines::{FinishedCommand, TestLab, finish, wait_for};
 use std::process::{Child, Command};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Of three parts node1 is in 0, node3 and node6 are in 1, node2, node4 and node5 in 2.
 const HOSTS: [&str; 6] = ["node1", "node2", "node3", "node4", "node5", "node6"];
@@ -74,19 +74,10 @@ impl ShardLab {
     }
 
     fn until_began(&self, host: &str) {
-        let begin = Instant::now();
-        while self
-            .lab
-            .sh(host, "ls")
-            .split_whitespace()
-            .all(|file| file != "began")
-        {
-            assert!(
-                begin.elapsed() < Duration::from_secs(60),
-                "{host} doesn't begin"
-            );
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        wait_for(&format!("{host} begins"), Duration::from_secs(60), || {
+            let files = self.lab.sh(host, "ls");
+            files.split_whitespace().any(|file| file == "began")
+        });
     }
 }
 

@@ -10,11 +10,11 @@ mod fault;
 mod members;
 mod nodes;
 
-use crate::machines::{FinishedCommand, TestLab};
+use crate::machines::{FinishedCommand, TestLab, wait_for};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How many rounds, if nobody has said otherwise, and what decides about them.
 fn rounds(few: usize) -> (usize, StdRng) {
@@ -27,12 +27,11 @@ fn rounds(few: usize) -> (usize, StdRng) {
 
 #[track_caller]
 fn until(what: &str, limit: u64, is_so: impl Fn() -> Result<(), String>) {
-    let begin = Instant::now();
-    while let Err(why) = is_so() {
-        let late = begin.elapsed() > Duration::from_secs(limit);
-        assert!(!late, "{what}: {why}");
-        sleep(Duration::from_millis(500));
-    }
+    wait_for(what, Duration::from_secs(limit), || {
+        is_so()
+            .inspect_err(|why| eprintln!("{what}: {why}"))
+            .is_ok()
+    });
 }
 
 /// The same command, as an operator types it again: it must come to its end. `nothing_left` is what a refusal says when it had come there

@@ -13,10 +13,11 @@ mod rights;
 
 use crate::cluster_check::ClusterCheck;
 use crate::machines::kubernetes::{KubeCluster, NODES, ONE_PLANE, PLANES, ReplicaWatch};
+use crate::machines::wait_for;
 use serde_json::Value;
 use std::fs::{self, File};
 use std::process::Child;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// A check of the node service checker's kind, a kubelet that has to be restarted, and people's business left alone.
 pub const SETTINGS: &str = r#"
@@ -74,12 +75,8 @@ impl HealDaemon {
 
     #[track_caller]
     pub fn until_said(&self, words: &str) {
-        let begin = Instant::now();
-        while !self.said().contains(words) {
-            let late = begin.elapsed() > Duration::from_secs(120);
-            assert!(!late, "no '{words}' in {}", self.said());
-            std::thread::sleep(Duration::from_millis(200));
-        }
+        let has_said = || self.said().contains(words);
+        wait_for(words, Duration::from_secs(120), has_said);
     }
 
     pub fn kill(mut self) {
