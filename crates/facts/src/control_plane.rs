@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 pub const API_SERVER: &str = "kube-apiserver";
 const PAUSE: Duration = Duration::from_secs(1);
 /// The time after which a process is assumed to have read its flags and files.
-const MIN_UPTIME: Duration = Duration::from_secs(3);
+pub const MIN_UPTIME: Duration = Duration::from_secs(3);
 
 /// Returns the components that don't run now, but that a reboot would start.
 pub fn list_stopped(machine: &MachineModel) -> Vec<&ComponentState> {

@@ -60,11 +60,11 @@ impl ClusterCheckup<'_> {
         host: ClusterHost<'_>,
         machine: &MachineModel,
     ) -> PlanResult<Option<DoctorFinding>> {
-        let since = self.state.now().as_second() - YOUNG_SECONDS;
+        let now = self.state.now().as_second();
         let has_young = ComponentKind::CONTROL_PLANE
             .into_iter()
             .filter_map(|kind| machine.component(kind)?.process.as_ref())
-            .any(|process| process.started > since);
+            .any(|process| is_young(now - process.started, process.restarts));
         if !has_young || control_plane::find_stopped(machine).is_some() {
             return Ok(None);
         }
@@ -73,6 +73,15 @@ impl ClusterCheckup<'_> {
             let finding = FindingCheck::Controller.on_host(host.name, Bad, why);
             finding.advise(supervise::LOG_HINT)
         }))
+    }
+}
+
+/// Returns true if a process of this age may be part of a crash loop. One that was never restarted
+/// only needs the age that watching it would prove.
+fn is_young(seconds: i64, restarts: Option<u32>) -> bool {
+    match restarts {
+        Some(0) => seconds <= control_plane::MIN_UPTIME.as_secs().cast_signed(),
+        _ => seconds < YOUNG_SECONDS,
     }
 }
 
@@ -87,4 +96,16 @@ fn check_stopped(host: &str, machine: &MachineModel) -> Vec<DoctorFinding> {
             .advise(controllers::advise_start(program))
     });
     findings.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_known_first_start_spares_the_watch() {
+        assert!(!is_young(10, Some(0)) && is_young(1, Some(0)));
+        assert!(is_young(10, Some(1)) && is_young(10, None));
+        assert!(!is_young(60, Some(7)));
+    }
 }

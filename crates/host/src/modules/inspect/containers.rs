@@ -18,6 +18,8 @@ const CONTAINERD: [&str; 4] = [
 ];
 /// Below it: ID/userdata/{pidfile,config.json}.
 const CRI_O: &str = "/run/containers/storage/overlay-containers";
+/// Below it: `NAMESPACE_POD_UID/CONTAINER/RESTARTS.log`.
+const POD_LOGS: &str = "/var/log/pods";
 
 pub(super) struct ContainerIndex<'a> {
     cx: &'a ModuleContext,
@@ -62,6 +64,22 @@ impl<'a> ContainerIndex<'a> {
             Some(read_labels(&config["annotations"], &config["mounts"], ""))
         };
         self.known.entry(*pid).or_insert_with(read).clone()
+    }
+
+    /// Returns the restart count of the container whose first process is `pid`, after
+    /// [`Self::find_container`] has found it. The kubelet names each log file after that count.
+    pub(super) fn count_restarts(&self, pid: u32) -> Option<u32> {
+        let InspectedContainer {
+            name,
+            pod_name,
+            pod_namespace,
+            pod_uid,
+        } = self.known.get(&pid)?.as_ref()?;
+        let logs = list_directory(format!(
+            "{POD_LOGS}/{pod_namespace}_{pod_name}_{pod_uid}/{name}"
+        ));
+        let counts = logs.iter().map(|log| file_name(log).strip_suffix(".log"));
+        counts.filter_map(|count| count?.parse().ok()).max()
     }
 }
 

@@ -45,6 +45,8 @@ pub struct InspectedUnit {
     /// It runs, is starting or stopping, or systemd is about to start it again.
     pub is_active: bool,
     pub main_pid: u32,
+    /// How often systemd has restarted it by itself. `None` before systemd 235.
+    pub restarts: Option<u32>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,6 +67,9 @@ pub struct InspectedProcess {
     /// The one of `units` whose main process it is or descends from.
     pub unit: Option<String>,
     pub container: Option<InspectedContainer>,
+    /// How often its unit or its container in a pod was restarted. `None` if that is unknown, or if
+    /// a wrapper has started the process, which may restart it without a count.
+    pub restarts: Option<u32>,
 }
 
 /// What the runtime has recorded of a container.
@@ -147,6 +152,10 @@ impl InspectArgs {
             let mut units = found.units.iter();
             let unit = units.find(|unit| ancestors.contains(&unit.main_pid));
             process.unit = unit.map(|unit| unit.name.clone());
+            process.restarts = match unit {
+                Some(unit) => unit.restarts.filter(|_| unit.main_pid == process.pid),
+                None => containers.count_restarts(process.pid),
+            };
             // It spares the controller a round trip. Nothing is read on the word of a process without a unit.
             if let Some(path) = unit.and(find_config_file(&process.argv)) {
                 found.files.insert(path.to_owned(), read_text(path));

@@ -87,6 +87,7 @@ fn read_process(proc: &Path, directory: &Path, programs: &[String]) -> Option<In
         has_host_network: network(directory) == network(&proc.join("1")),
         unit: None,
         container: None,
+        restarts: None,
     })
 }
 

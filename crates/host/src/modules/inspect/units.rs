@@ -35,7 +35,7 @@ pub(super) fn list_units(
     if names.is_empty() || !Path::new("/run/systemd/system").is_dir() {
         return Ok(Vec::new());
     }
-    let properties = "Id,FragmentPath,DropInPaths,UnitFileState,ActiveState,MainPID";
+    let properties = "Id,FragmentPath,DropInPaths,UnitFileState,ActiveState,MainPID,NRestarts";
     let show = cx
         .process("systemctl")
         .args(["show", "-p", properties, "--"]);
@@ -71,6 +71,7 @@ fn parse_units(output: &str) -> Vec<InspectedUnit> {
             is_enabled: value("UnitFileState").starts_with("enabled"),
             is_active: !matches!(value("ActiveState"), "inactive" | "failed"),
             main_pid: value("MainPID").parse().unwrap_or_default(),
+            restarts: value("NRestarts").parse().ok(),
         });
     }
     units
