@@ -12,10 +12,11 @@ use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::groups;
 use kopsrun_step_engine::variables;
+use kopsrun_step_engine::wording::count_of;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Once a template is found, the search for nodes to compare it with ends after this number of
-/// unsuitable nodes.
+/// unsuitable nodes, or of unreachable ones.
 const MAX_UNFIT: usize = 10;
 
 pub(super) struct ChosenTemplate<'a> {
@@ -45,6 +46,7 @@ pub(super) fn choose_template<'a>(
         architecture: architecture?,
         found: Vec::new(),
         rejected: Vec::new(),
+        untried: 0,
     };
 
     let control_plane_hosts = groups::control_plane_hosts(site);
@@ -71,6 +73,14 @@ pub(super) fn choose_template<'a>(
         return Err(failure.with_causes(&search.rejected).into());
     };
 
+    let mut notes = comparison.describe(&choice);
+    if search.untried > 0 {
+        notes.push(format!(
+            "many nodes are unreachable, so the template was not compared with the remaining {}",
+            count_of(search.untried, "node")
+        ));
+    }
+
     let template = search.found[choice.index];
     Ok(ChosenTemplate {
         template,
@@ -79,7 +89,7 @@ pub(super) fn choose_template<'a>(
             .settings
             .as_ref()
             .map(|(index, _)| search.found[*index]),
-        notes: comparison.describe(&choice),
+        notes,
     })
 }
 
@@ -130,6 +140,8 @@ struct CandidateSearch<'s, 'a> {
     found: Vec<&'a TemplateNode>,
     /// The unsuitable hosts, each with the reason.
     rejected: Vec<(String, OperationError)>,
+    /// The number of candidates that were left out because too many others were unreachable.
+    untried: usize,
 }
 
 impl<'a> CandidateSearch<'_, 'a> {
@@ -163,7 +175,14 @@ impl<'a> CandidateSearch<'_, 'a> {
             if answering.is_empty() {
                 // The batch grows with the cube of the failures: one dead host costs only one more
                 // login, and thousands of dead hosts are passed in four batches.
-                let size = count.max(failures.saturating_pow(3));
+                let mut size = count.max(failures.saturating_pow(3));
+                if !self.found.is_empty() {
+                    if failures >= MAX_UNFIT {
+                        self.untried += rest.count();
+                        break;
+                    }
+                    size = size.min(MAX_UNFIT);
+                }
                 let batch: Vec<_> = rest.by_ref().take(size).collect();
                 if batch.is_empty() {
                     break;
@@ -406,6 +425,41 @@ fn list_by_directory(paths: &BTreeSet<String>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kopsrun_state::PlantedState;
+    use kopsrun_step_engine::test_cluster::TestCluster;
+    use serde_json::json;
+
+    #[test]
+    fn few_unreachable_nodes_are_tried_once_there_is_a_template() {
+        let cluster = TestCluster::new();
+        let hosts: Vec<String> = (0..2000).map(|number| format!("w{number}")).collect();
+        let status = json!({ "conditions": [{ "type": "Ready", "status": "True" }] });
+        let nodes = hosts
+            .iter()
+            .map(|name| json!({ "metadata": { "name": name }, "status": status }));
+        let nodes: Vec<Node> = serde_json::from_value(nodes.collect()).expect("nodes");
+        let mut state = PlantedState::new(&cluster.cx);
+        for host in &hosts {
+            state.plant_failure(&["hosts", host, "answer"]);
+        }
+
+        let template = TemplateNode::default();
+        let untried = state.result(|state| {
+            let mut search = CandidateSearch {
+                site: &cluster.cx.site,
+                state,
+                nodes: &nodes,
+                is_control_plane: false,
+                architecture: None,
+                found: vec![&template],
+                rejected: Vec::new(),
+                untried: 0,
+            };
+            search.add_candidates(&hosts, true)?;
+            Ok(search.untried)
+        });
+        assert_eq!(untried, 2000 - MAX_UNFIT);
+    }
 
     #[test]
     fn version_skew_is_not_called_tampering() {
