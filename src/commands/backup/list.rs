@@ -12,7 +12,7 @@ use crate::facts::backup_catalog::{self, LocationListing};
 use crate::output::color::LineTone;
 use crate::output::report::{ReportText, format_age};
 use crate::output::table::TextTable;
-use crate::step_engine::wording::{count_of, format_duration};
+use crate::step_engine::wording::{count_of, format_duration, list_some};
 use crate::tools::backup::fetch;
 use clap::Args;
 use jiff::Timestamp;
@@ -196,7 +196,7 @@ fn draw_list(entries: &[CatalogueEntry<'_>]) -> ReportText {
         }
         let nodes: Vec<&str> = manifest.missing.iter().map(|m| m.node.as_str()).collect();
         if !nodes.is_empty() {
-            let text = format!("MISSING in {}: {}", manifest.set, nodes.join(", "));
+            let text = format!("MISSING in {}: {}", manifest.set, list_some(&nodes));
             report.line(LineTone::ATTENTION, &text);
         }
     }
@@ -349,12 +349,8 @@ fn text(entry: &CatalogueEntry<'_>, here: &Path) -> Result<String, std::fmt::Err
     for gap in &manifest.gaps {
         line(&mut out, "INCOMPLETE", gap.to_string())?;
     }
-    for node in &manifest.missing {
-        line(
-            &mut out,
-            "MISSING",
-            format!("{}: {}", node.node, node.reason),
-        )?;
+    for cause in crate::backup::manifest::describe_missing(&manifest.missing) {
+        line(&mut out, "MISSING", cause)?;
     }
     Ok(out)
 }

@@ -6,7 +6,7 @@ use super::drill_host::RestoredEtcd;
 pub use super::drill_host::{create_work_directory, place};
 use crate::backup::{backup_locations, snapshot};
 use jiff::Timestamp;
-use kopsrun_backup::manifest::{SetGap, SnapshotManifest};
+use kopsrun_backup::manifest::{SetGap, SnapshotManifest, describe_missing};
 use kopsrun_backup::snapshot::SnapshotSummary;
 use kopsrun_backup::{ApiServerReads, BackupSet, DrillVerification};
 use kopsrun_cluster::ReleaseVersion;
@@ -104,11 +104,8 @@ pub async fn verify_set(
         .ok_or_else(|| OperationError::new("the backup set has no etcd snapshot"))?;
     verify_files(site, set).await?;
 
-    for missing in &set.manifest.missing {
-        let text = format!(
-            "the set lacks the files of {}: {}",
-            missing.node, missing.reason
-        );
+    for cause in describe_missing(&set.manifest.missing) {
+        let text = format!("the set lacks the files of {cause}");
         note(sink, MessageLevel::Warning, text);
     }
 
