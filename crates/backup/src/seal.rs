@@ -212,12 +212,20 @@ fn read_back(set: &BackupSet, keys: &DecryptionKeys) -> Result<(), BackupError> 
         let Some(stored) = set.manifest.stored_file(name) else {
             continue;
         };
-        set.verify_stored(stored)?;
         if stored.encryption.is_some() && keys.is_empty() {
+            set.verify_stored(stored)?;
             continue;
         }
-        let back = set.unpack(stored, keys, std::io::sink())?;
-        if back.sha256 != *sum {
+
+        // Each pass keeps one processor busy. The file is our own, so it may be unpacked before its
+        // hash is known.
+        let mut verified = Ok(());
+        let back = std::thread::scope(|threads| {
+            threads.spawn(|| verified = set.verify_stored(stored));
+            set.unpack(stored, keys, std::io::sink())
+        });
+        verified?;
+        if back?.sha256 != *sum {
             return Err(BackupError::Damaged {
                 path: set.dir.entry(&stored.file),
                 reason: "the data read back differs from the data written: the disk may be faulty"
