@@ -34,7 +34,7 @@ use kopsrun_safe_types::secret::Secret;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::variables;
 use kopsrun_step_engine::wording::{count_of, describe_last_error};
-use kopsrun_step_engine::{OperationError, WaitControl, groups};
+use kopsrun_step_engine::{OperationError, WaitControl, groups, pause};
 use programs::TrialProgram;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -298,36 +298,26 @@ impl TrialStart {
         )
         .await?;
 
-        let mut waiting = wait.begin("the controller manager and the scheduler of the trial start");
-        let mut serving: Option<Instant> = None;
-        while serving.is_none_or(|since| since.elapsed() < MIN_UPTIME) {
-            waiting.pause(PAUSE, "").await?;
-            self.require_running(&directory).await?;
-            let script = "grep -ls 'Serving securely' kube-controller-manager.log kube-scheduler.log | wc -l";
-            // A component that serves no port never logs that line, so the wait has a limit.
-            if serving.is_none()
-                && (directory.run_script(script).await?.trim() == "2"
-                    || waiting.duration() > MIN_UPTIME * 6)
-            {
-                serving = Some(Instant::now());
-            }
-        }
-        drop(waiting);
-
-        let proof = controllers::prove_deployments(&trial, limit / 3, wait).await;
-        // Report an exited component first: it explains more than the missing pod does.
-        self.require_running(&directory).await?;
-        proof?;
+        self.wait_until_serving(&directory, wait).await?;
+        let serving_since = Instant::now();
 
         let served = list_resources(&live).await?;
-        let read = objects::check(
-            &trial,
-            &served,
-            data.resources,
-            self.change.version.is_some(),
-        )
-        .await?;
+        let stay_up = async {
+            while serving_since.elapsed() < MIN_UPTIME {
+                pause("the trial start to stay up", PAUSE).await;
+                self.require_running(&directory).await?;
+            }
+            Ok(())
+        };
+        let read_objects = async {
+            controllers::prove_deployments(&trial, limit / 3, wait).await?;
+            let is_upgrade = self.change.version.is_some();
+            objects::check(&trial, &served, data.resources, is_upgrade).await
+        };
+        let read = tokio::try_join!(stay_up, read_objects);
+        // Report an exited component first: it explains more than the missing pod does.
         self.require_running(&directory).await?;
+        let read = read?.1;
 
         let read = if read > 0 {
             format!(", and read {}", count_of(read, "object"))
@@ -338,6 +328,26 @@ impl TrialStart {
             "the control plane of v{version} started with the flags of {}{read}",
             self.host()
         ))
+    }
+
+    /// Waits until the controller manager and the scheduler serve their ports.
+    async fn wait_until_serving(
+        &self,
+        directory: &EtcdDirectory,
+        wait: WaitControl<'_>,
+    ) -> Result<(), OperationError> {
+        let script =
+            "grep -ls 'Serving securely' kube-controller-manager.log kube-scheduler.log | wc -l";
+        let mut waiting = wait.begin("the controller manager and the scheduler of the trial start");
+        // A component that serves no port never logs that line, so the wait has a limit.
+        while waiting.duration() <= MIN_UPTIME * 6 {
+            waiting.pause(PAUSE, "").await?;
+            self.require_running(directory).await?;
+            if directory.run_script(script).await?.trim() == "2" {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Puts the files, programs and scripts into the directory. Returns the programs' version.
