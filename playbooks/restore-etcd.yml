@@ -1,6 +1,7 @@
 ---
 # `kopsrun restore etcd` does the following to the etcd hosts. Each tag is done on all of them before the next one begins.
 #
+#   tag copy           only with --rollback: copy the snapshot while etcd still runs
 #   tag stop           stop and disable etcd and the Kubernetes control plane; kopsrun checks that no process is left
 #   kopsrun            put missing certificates and settings in place, from the backup set
 #   tag prepare        install the user, the data directory and the binaries where they are missing
@@ -13,6 +14,7 @@
 #   kopsrun            restart the kubelet and kube-proxy on all nodes, and take a new backup
 # If the restore is rolled back before etcd starts:
 #   tag back           undo aside
+#   tag discard        undo copy
 # Control-plane nodes without etcd get only stop and control-plane. The other commands that recover etcd use these tags too.
 #
 # "kopsrun" marks the work that is not in step files. That work and the order can't be edited. --plan shows the steps for your cluster.

@@ -64,6 +64,31 @@ fn rke_restores_at_the_old_revision(lab: &TestLab, host: &str, when: &str) {
 
 #[test]
 #[ignore = "make test-full"]
+fn a_rollback_copies_the_snapshot_while_etcd_still_serves() {
+    let (lab, set) = cluster("rollback", "35");
+    let rollback = ["restore", "etcd", &set, "--rollback", "--yes"];
+    let count_copies = |host| lab.sh(host, "ls /var/lib/etcd | grep -c 'restoring-.*db'; true");
+
+    // A copy that fails on one member is removed from the others, and nothing was stopped.
+    let process = lab.sh("node1", "systemctl show -p MainPID etcd");
+    lab.sh(
+        "node3",
+        "mkdir /var/lib/etcd/restoring-old; mount -t tmpfs none /var/lib/etcd/restoring-old",
+    );
+    assert_ne!(lab.kopsrun(&rollback).code, 0);
+    assert_eq!(NODES.map(count_copies), ["0"; 3]);
+    assert_eq!(lab.sh("node1", "systemctl show -p MainPID etcd"), process);
+    lab.sh("node3", "umount /var/lib/etcd/restoring-old");
+
+    assert!(lab.kill_at(&rollback, ("step_succeeded", "copy", 0)));
+    assert_eq!(NODES.map(count_copies), ["1"; 3]);
+
+    lab.succeed(&rollback);
+    is_restored(&lab, &NODES, "a rollback");
+}
+
+#[test]
+#[ignore = "make test-full"]
 fn a_cluster_comes_back_on_new_machines() {
     let (lab, set) = cluster("restore35", "35");
     restore(&lab, &set, &["--rollback", "--plan"]).says(

@@ -12,6 +12,8 @@ etcd_wal_aside: "{{ etcd_wal_dir }}.{{ etcd_aside | basename }}"
 # The snapshot on the controller, and the directory on the host that it is restored into.
 etcd_snapshot: ""
 etcd_restoring: "{{ etcd_data_dir }}/restoring-snapshot"
+# The names of files that are not removed as leftovers.
+etcd_spared: []
 # The command that restores the snapshot, as a list of arguments.
 etcd_restore_command: []
 # The files of settings that change for the new cluster: a list of dest and content.

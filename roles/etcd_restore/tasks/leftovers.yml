@@ -4,6 +4,7 @@
   find:
     paths: "{{ etcd_data_dir }}"
     patterns: ["restoring-*", ".restoring-*"]
+    excludes: "{{ etcd_spared }}"
     hidden: true
     file_type: any
   register: etcd_leftovers

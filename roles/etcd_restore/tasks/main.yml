@@ -1,4 +1,8 @@
 ---
+- name: Copy the snapshot
+  import_tasks: copy.yml
+  tags: copy
+
 - name: Stop etcd and the control plane
   import_tasks: stop.yml
   tags: stop
@@ -28,3 +32,7 @@
 - name: Put old data back
   import_tasks: back.yml
   tags: back
+
+- name: Remove the snapshot
+  import_tasks: leftovers.yml
+  tags: discard

@@ -1,14 +1,6 @@
 ---
-- name: Remove leftovers of earlier attempts
-  import_tasks: leftovers.yml
-
-- name: Copy the snapshot
-  copy:
-    src: "{{ etcd_snapshot }}"
-    dest: "{{ etcd_restoring }}.db"
-    owner: root
-    group: root
-    mode: "0600"
+- name: Copy the snapshot, unless the tag copy has
+  import_tasks: copy.yml
 
 - name: Restore the snapshot to a temporary directory
   command:

@@ -82,6 +82,7 @@ impl RestoreContext {
         }
 
         let tags = [
+            "copy",
             "stop",
             "prepare",
             "aside",
@@ -176,6 +177,16 @@ impl RestoreContext {
         try_join_all(self.hosts.iter().map(|host| host.data_now(&self.cx.site))).await
     }
 
+    /// Returns the temporary directory on the host into which the snapshot is restored.
+    fn locate_staging(&self, host: &RestoreHost) -> String {
+        format!("{}/restoring-{}", host.data_dir, self.intent.token)
+    }
+
+    /// Returns the path of the snapshot on the host.
+    pub(super) fn locate_copy(&self, host: &RestoreHost) -> String {
+        format!("{}.db", self.locate_staging(host))
+    }
+
     /// Returns the variables of the step file. Text that comes from hosts is passed as data and is
     /// never templated.
     pub(super) fn vars(
@@ -183,12 +194,12 @@ impl RestoreContext {
         host: &RestoreHost,
     ) -> Result<IndexMap<String, Value>, OperationError> {
         let place = host.future_member();
-        let restoring = format!("{}/restoring-{}", host.data_dir, self.intent.token);
+        let restoring = self.locate_staging(host);
         let mut command = vec![
             host.restorer.clone(),
             "snapshot".to_owned(),
             "restore".to_owned(),
-            format!("{restoring}.db"),
+            self.locate_copy(host),
             format!("--name={}", place.member),
             format!("--initial-cluster={}", self.intent.initial_cluster()),
             format!("--initial-cluster-token={}", self.intent.token),

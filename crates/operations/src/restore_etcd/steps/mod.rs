@@ -5,6 +5,7 @@ mod authorities;
 mod backup;
 mod config_maps;
 mod control_plane;
+mod copy;
 pub(super) mod health;
 pub(super) mod keys;
 mod kubelets;
@@ -56,6 +57,9 @@ pub(super) fn steps(restore: &Arc<RestoreContext>) -> Vec<SharedStep> {
     if !restore.running {
         if !restore.keys.is_empty() {
             all.push(keys::step());
+        }
+        if restore.is_rollback {
+            all.push(copy::step());
         }
         all.extend(data);
     }

@@ -1,0 +1,44 @@
+//! The step that copies the snapshot while the old cluster still serves, so that a rollback stops
+//! writes for a shorter time.
+
+use crate::restore_etcd::restore_context::RestoreContext;
+use kopsrun_facts::etcd::inspect_member_machine::DataDirState;
+use kopsrun_facts::etcd::member_host::RestoreHost;
+use kopsrun_step_engine::step::StepDefinition;
+use kopsrun_step_engine::{OperationError, StepCheck};
+
+pub(super) fn step() -> StepDefinition<RestoreContext> {
+    StepDefinition::new("copy", check, run)
+        .title("Copy the snapshot to the members")
+        .sentence("etcd keeps running meanwhile")
+        .undo(undo)
+}
+
+async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
+    for host in list_old_members(restore).await? {
+        let remote = restore.cx.site.host(&host.name).await?;
+        if remote.stat(&restore.locate_copy(host)).await?.is_none() {
+            return Ok(StepCheck::Needed);
+        }
+    }
+    Ok(StepCheck::Done("no member lacks it".to_owned()))
+}
+
+async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
+    let hosts = list_old_members(restore).await?;
+    restore.parts_on(hosts, "copy").await
+}
+
+async fn undo(restore: &RestoreContext) -> Result<String, OperationError> {
+    let hosts = list_old_members(restore).await?;
+    restore.parts_on(hosts, "discard").await?;
+    Ok("the copies of the snapshot are removed".to_owned())
+}
+
+/// Returns the hosts that have old data. The others may have no data directory yet, so they get
+/// the snapshot in the step `restore`.
+async fn list_old_members(restore: &RestoreContext) -> Result<Vec<&RestoreHost>, OperationError> {
+    let unrestored = restore.unrestored_hosts().await?.into_iter();
+    let old = unrestored.filter(|(_, data)| *data != DataDirState::None);
+    Ok(old.map(|(host, _)| host).collect())
+}
