@@ -184,6 +184,11 @@ fn a_drain_goes_on_without_the_api_server_that_it_began_with(cluster: &KubeClust
     let ran = lab.kopsrun(&drain);
     lab.sh(&through, "systemctl start kube-apiserver");
     ran.says(0, &["node4 is drained"]);
+    // The kubelet may take a minute to notice that its API server is back.
+    cluster.until("its node is back", || {
+        let status = lab.kopsrun(&["status"]);
+        status.text().contains("6 of 6 nodes ready")
+    });
     assert_eq!(cluster.pods_on("node4"), 0);
     lab.succeed(&["node", "uncordon", "node4"]);
     // A drain without pods doesn't list all nodes, and still sees the cordon.
