@@ -6,6 +6,7 @@ use kopsrun::cluster::{
     ClusterLock, ClusterView, EtcdCluster, LeaseError, MemberHealth, etcd::wal,
 };
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 async fn open(cluster: &LocalCluster) -> Arc<EtcdCluster> {
@@ -146,7 +147,7 @@ async fn the_lock_is_held_by_one_and_goes_with_its_holder() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_lock_is_released_after_its_member_has_restarted() {
+async fn the_lock_is_released_although_the_first_new_connection_fails() {
     let mut cluster = LocalCluster::start(1);
     let etcd = open_healthy(&cluster).await;
     let lock = ClusterLock::take(etcd, "run a".into(), |_| false).await;
@@ -155,6 +156,7 @@ async fn the_lock_is_released_after_its_member_has_restarted() {
     cluster.kill(0);
     cluster.run(0, &cluster.initial(), "existing");
     let other = open_healthy(&cluster).await;
+    cluster.fails_once.store(true, Ordering::Relaxed);
     lock.release().await;
 
     let taken = ClusterLock::take(other, "run b".into(), |_| false).await;

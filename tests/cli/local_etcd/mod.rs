@@ -19,6 +19,7 @@ use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
@@ -37,6 +38,8 @@ pub struct LocalMember {
 pub struct LocalCluster {
     pub dir: tempfile::TempDir,
     pub nodes: Vec<LocalMember>,
+    /// While it is true, the next connection to a member fails. That sets it to false.
+    pub fails_once: Arc<AtomicBool>,
     issuer: Issuer<'static, KeyPair>,
 }
 
@@ -75,6 +78,7 @@ impl LocalCluster {
         let mut cluster = Self {
             dir,
             nodes: Vec::new(),
+            fails_once: Arc::default(),
             issuer,
         };
         for n in 1..=count {
@@ -212,6 +216,7 @@ impl LocalCluster {
                 Arc::new(LocalHost {
                     name: n.name.clone(),
                     files: n.files.clone(),
+                    fails_once: Arc::clone(&self.fails_once),
                 }) as Arc<dyn HostAccess>
             })
             .collect()
@@ -260,6 +265,7 @@ impl LocalMember {
 struct LocalHost {
     name: String,
     files: BTreeMap<String, PathBuf>,
+    fails_once: Arc<AtomicBool>,
 }
 
 impl HostAccess for LocalHost {
@@ -282,6 +288,9 @@ impl HostAccess for LocalHost {
         port: u16,
     ) -> BoxFuture<'a, io::Result<HostTunnel>> {
         Box::pin(async move {
+            if self.fails_once.swap(false, Ordering::Relaxed) {
+                return Err(io::ErrorKind::ConnectionRefused.into());
+            }
             let stream = tokio::net::TcpStream::connect((address, port)).await?;
             Ok(Box::new(stream) as HostTunnel)
         })
