@@ -35,6 +35,9 @@ const REPEATED: &[&str] = &[
     "before-node",
     "authorities",
     "trial",
+    "node-marks",
+    "pods",
+    "health",
 ];
 
 /// Three control-plane nodes and the worker node4.
