@@ -290,6 +290,13 @@ impl RestoreContext {
             .collect())
     }
 
+    /// Returns the hosts that have other data in place than the restored one.
+    pub(super) async fn hosts_with_old_data(&self) -> Result<Vec<&RestoreHost>, OperationError> {
+        let unrestored = self.unrestored_hosts().await?.into_iter();
+        let old = unrestored.filter(|(_, data)| *data != DataDirState::None);
+        Ok(old.map(|(host, _)| host).collect())
+    }
+
     /// Describes an etcd or control-plane component that still runs, or an etcd port that is still
     /// open. Returns `None` if everything has stopped.
     pub(super) async fn still_running(&self) -> Result<Option<String>, OperationError> {

@@ -2,7 +2,6 @@
 
 use crate::restore_etcd::restore_context::RestoreContext;
 use futures::future::join_all;
-use kopsrun_facts::etcd::inspect_member_machine::DataDirState;
 use kopsrun_facts::etcd::member_host::RestoreHost;
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::tagged_playbook::vars;
@@ -18,24 +17,17 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 }
 
 async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
-    let left = restore.unrestored_hosts().await?;
-    Ok(
-        match left.iter().find(|(_, data)| *data != DataDirState::None) {
-            Some(_) => StepCheck::Needed,
-            None => StepCheck::Done("no old data is in the way".to_owned()),
-        },
-    )
+    let old = restore.hosts_with_old_data().await?;
+    Ok(StepCheck::done_if(
+        old.is_empty(),
+        "no old data is in the way",
+    ))
 }
 
 async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
     restore.must_be_stopped().await?;
-    let behind = restore.unrestored_hosts().await?;
-    let old = behind
-        .into_iter()
-        .filter(|(_, data)| *data != DataDirState::None);
-    restore
-        .parts_on(old.map(|(host, _)| host).collect(), "aside")
-        .await
+    let old = restore.hosts_with_old_data().await?;
+    restore.parts_on(old, "aside").await
 }
 
 /// Moves the old data back. Any data that is in its place now is moved aside and kept.

@@ -1,9 +1,8 @@
 //! The step that copies the snapshot while the old cluster still serves, so that a rollback stops
-//! writes for a shorter time.
+//! writes for a shorter time. A host without old data may have no data directory yet, so it gets
+//! the snapshot in the step `restore`.
 
 use crate::restore_etcd::restore_context::RestoreContext;
-use kopsrun_facts::etcd::inspect_member_machine::DataDirState;
-use kopsrun_facts::etcd::member_host::RestoreHost;
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::{OperationError, StepCheck};
 
@@ -15,7 +14,7 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 }
 
 async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
-    for host in list_old_members(restore).await? {
+    for host in restore.hosts_with_old_data().await? {
         let remote = restore.cx.site.host(&host.name).await?;
         if remote.stat(&restore.locate_copy(host)).await?.is_none() {
             return Ok(StepCheck::Needed);
@@ -25,20 +24,12 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
 }
 
 async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
-    let hosts = list_old_members(restore).await?;
+    let hosts = restore.hosts_with_old_data().await?;
     restore.parts_on(hosts, "copy").await
 }
 
 async fn undo(restore: &RestoreContext) -> Result<String, OperationError> {
-    let hosts = list_old_members(restore).await?;
+    let hosts = restore.hosts_with_old_data().await?;
     restore.parts_on(hosts, "discard").await?;
     Ok("the copies of the snapshot are removed".to_owned())
-}
-
-/// Returns the hosts that have old data. The others may have no data directory yet, so they get
-/// the snapshot in the step `restore`.
-async fn list_old_members(restore: &RestoreContext) -> Result<Vec<&RestoreHost>, OperationError> {
-    let unrestored = restore.unrestored_hosts().await?.into_iter();
-    let old = unrestored.filter(|(_, data)| *data != DataDirState::None);
-    Ok(old.map(|(host, _)| host).collect())
 }
