@@ -110,8 +110,7 @@ pub fn plan(
         }
 
         version_skew::check_skew(version, &meant, options.back)?;
-        let changes_server = |node: &ObservedNode| node.is_control_plane && node.waits_for(version);
-        if facts.has_old_kubeadm && !options.back && meant.iter().any(changes_server) {
+        if facts.has_old_kubeadm && !options.back && changes_control_plane(&meant, version) {
             version_skew::check_kubeadm_skew(version, &meant)?;
         }
         let waves = waves(&meant, version, options)?;
@@ -146,13 +145,19 @@ pub(super) fn check_etcd_version(
     to: ReleaseVersion,
     options: &UpgradeOptions,
 ) -> PlanResult<Option<String>> {
-    let changes_server = |node: &ObservedNode| node.is_control_plane && node.waits_for(to);
     match facts.etcd {
-        Some(etcd) if !options.back && facts.nodes.iter().any(changes_server) => {
+        Some(etcd) if !options.back && changes_control_plane(&facts.nodes, to) => {
             Ok(version_skew::etcd(to, etcd)?)
         }
         _ => Ok(None),
     }
+}
+
+/// Returns true if a selected control-plane node is not yet healthy with `version`.
+fn changes_control_plane(nodes: &[ObservedNode], version: ReleaseVersion) -> bool {
+    nodes
+        .iter()
+        .any(|node| node.is_control_plane && node.waits_for(version))
 }
 
 fn waves(
@@ -210,9 +215,7 @@ fn notes(facts: &UpgradeFacts, to: ReleaseVersion, options: &UpgradeOptions) -> 
     }
 
     let control_plane_hosts = facts.nodes.iter().filter(|node| node.is_control_plane);
-    if control_plane_hosts.clone().count() == 1
-        && control_plane_hosts.clone().any(|node| node.waits_for(to))
-    {
+    if control_plane_hosts.count() == 1 && changes_control_plane(&facts.nodes, to) {
         notes.push(
             "the cluster has only one control-plane node: the API is down while it restarts"
                 .to_owned(),
