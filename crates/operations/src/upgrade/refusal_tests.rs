@@ -67,43 +67,36 @@ fn a_release_on_the_way_must_be_a_version() {
     assert_eq!(refusal.message, "'latest' is not a version like v1.34.2");
 }
 
-#[test]
-fn a_minor_version_is_not_enough_for_a_node_without_packages() {
+/// Returns the refusal of `--to MINOR` for a node without packages.
+fn refuse_minor(node: ObservedNode, minor: &str) -> String {
     let cluster = make_cluster("provisioner=binaries");
     let facts = UpgradeFacts {
-        nodes: vec![make_node()],
+        nodes: vec![node],
         ..UpgradeFacts::default()
     };
     let options = UpgradeOptions {
-        to: "1.34".to_owned(),
+        to: minor.to_owned(),
         ..UpgradeOptions::default()
     };
 
-    let text = PlantedState::new(&cluster.cx).refusal(|state| {
+    PlantedState::new(&cluster.cx).refusal(|state| {
         package_sources::complete_versions(&cluster.cx.site, &facts, &options, state)
-    });
+    })
+}
+
+#[test]
+fn a_minor_version_is_not_enough_for_a_node_without_packages() {
+    let text = refuse_minor(make_node(), "1.34");
     assert_has(&text, "the newest patch release of 1.34 is unknown");
 }
 
 #[test]
 fn an_older_minor_version_is_refused_as_a_downgrade() {
-    let cluster = make_cluster("provisioner=binaries");
-    let facts = UpgradeFacts {
-        nodes: vec![ObservedNode {
-            kubelet: parse_version("1.20.15"),
-            ..make_node()
-        }],
-        ..UpgradeFacts::default()
+    let node = ObservedNode {
+        kubelet: parse_version("1.20.15"),
+        ..make_node()
     };
-    let options = UpgradeOptions {
-        to: "1.19".to_owned(),
-        ..UpgradeOptions::default()
-    };
-
-    let text = PlantedState::new(&cluster.cx).refusal(|state| {
-        package_sources::complete_versions(&cluster.cx.site, &facts, &options, state)
-    });
-    assert_has(&text, "which is newer than 1.19");
+    assert_has(&refuse_minor(node, "1.19"), "which is newer than 1.19");
 }
 
 #[test]
