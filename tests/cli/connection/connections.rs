@@ -386,6 +386,22 @@ async fn a_dropped_tunnel_ends_on_the_other_side() {
     assert_eq!(stdout(&link, "echo alive").await, "alive");
 }
 
+#[tokio::test]
+async fn a_tunnel_ends_when_the_server_hangs_up() {
+    let sshd = TestSshd::usual();
+    let link = sshd.link().await.unwrap();
+    let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = server.local_addr().unwrap().port();
+    let (tunnel, accepted) = tokio::join!(link.tunnel("127.0.0.1", port), server.accept());
+    accepted.unwrap().0.write_all(b"bye").await.unwrap();
+
+    let mut tunnel = tunnel.unwrap();
+    let mut text = String::new();
+    let ended = tokio::time::timeout(Duration::from_secs(20), tunnel.read_to_string(&mut text));
+    ended.await.expect("the tunnel stays open").unwrap();
+    assert_eq!(text, "bye");
+}
+
 /// A daemon makes thousands of them in a day.
 #[tokio::test]
 async fn tunnels_leave_nothing_behind() {

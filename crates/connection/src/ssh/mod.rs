@@ -7,6 +7,7 @@ mod auth;
 mod pipe;
 mod socket;
 
+use pipe::ReaderEnd;
 pub(super) use pipe::{ChannelExit, ChannelPipe};
 pub use socket::SILENCE;
 pub(super) use socket::SilenceFlag;
@@ -363,7 +364,7 @@ impl SshSession {
         let channel = self.handle.channel_open_session().await.map_err(lost)?;
         // Not waiting for the answer saves a round trip; a refusal closes the channel.
         channel.exec(false, command).await.map_err(lost)?;
-        Ok(ChannelPipe::new(channel))
+        Ok(ChannelPipe::new(channel, ReaderEnd::AtClose))
     }
 
     pub(super) async fn exec(
@@ -425,7 +426,8 @@ impl SshSession {
         while let Some(message) = channel.wait().await {
             match message {
                 ChannelMsg::Success => {
-                    return Ok(Some(Box::new(ChannelPipe::new(channel).into_stream())));
+                    let pipe = ChannelPipe::new(channel, ReaderEnd::AtClose);
+                    return Ok(Some(Box::new(pipe.into_stream())));
                 }
                 ChannelMsg::Failure => return Ok(None),
                 _ => {}
@@ -444,7 +446,8 @@ impl SshSession {
             .handle
             .channel_open_direct_tcpip(address, u32::from(port), "127.0.0.1", 0)
             .await?;
-        Ok(Box::new(ChannelPipe::new(channel).into_stream()))
+        let pipe = ChannelPipe::new(channel, ReaderEnd::AtEof);
+        Ok(Box::new(pipe.into_stream()))
     }
 
     pub(super) async fn close(&self) {

@@ -66,13 +66,25 @@ pub(crate) struct ChannelPipe {
 }
 
 pub(crate) struct PipeReader {
+    /// An empty piece is the end.
     incoming: UnboundedReceiver<bytes::Bytes>,
     rest: bytes::Bytes,
+    has_ended: bool,
     waiting: Arc<AtomicUsize>,
 }
 
+/// The message at which the reader of a channel ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ReaderEnd {
+    /// For a command, whose exit status follows the end of its output.
+    AtClose,
+    /// For a tunnel. When the server hangs up, sshd sends only EOF, and keeps the channel. A client
+    /// that missed it would send its next request there, and wait for its whole time limit.
+    AtEof,
+}
+
 impl ChannelPipe {
-    pub(super) fn new(channel: Channel<Msg>) -> Self {
+    pub(super) fn new(channel: Channel<Msg>, end: ReaderEnd) -> Self {
         let (sender, incoming) = unbounded_channel();
         let waiting = Arc::new(AtomicUsize::new(0));
         let exit = ChannelExit::default();
@@ -93,7 +105,10 @@ impl ChannelPipe {
                     Some(_) = OptionFuture::from(leaving.as_mut()) => break,
                 };
                 match message {
-                    Some(ChannelMsg::Data { data }) => {
+                    Some(ChannelMsg::Eof) if end == ReaderEnd::AtEof => {
+                        sender.send(bytes::Bytes::new()).ok();
+                    }
+                    Some(ChannelMsg::Data { data }) if !data.is_empty() => {
                         let size = data.len();
                         let full = counter.fetch_add(size, Ordering::Relaxed) + size > MOST_WAITING;
                         if (full || sender.send(data).is_err()) && open.is_some() {
@@ -115,6 +130,7 @@ impl ChannelPipe {
             reader: PipeReader {
                 incoming,
                 rest: bytes::Bytes::new(),
+                has_ended: false,
                 waiting,
             },
             writer,
@@ -150,11 +166,9 @@ impl AsyncRead for PipeReader {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.rest.is_empty() {
-            match ready!(self.incoming.poll_recv(cx)) {
-                Some(data) => self.rest = data,
-                None => return Poll::Ready(Ok(())),
-            }
+        if self.rest.is_empty() && !self.has_ended {
+            self.rest = ready!(self.incoming.poll_recv(cx)).unwrap_or_default();
+            self.has_ended = self.rest.is_empty();
         }
         let count = self.rest.len().min(buf.remaining());
         let part = self.rest.split_to(count);
