@@ -81,6 +81,12 @@ async fn execute_locked<O: Operation>(
     }
 
     Box::pin(run_first_waits(cx, &plan)).await?;
+    let run_steps = |steps| kopsrun_step_engine::run(steps, cx, &cx.site.hint_completer, &cx.stop);
+    let prepared = run_steps(&plan.part.preparation).await?;
+    if !prepared.is_done() {
+        return Box::pin(operation.report(cx, &facts, prepared)).await;
+    }
+
     let mut baseline = None;
     if let Some(watch) = &watch {
         baseline =
@@ -90,8 +96,7 @@ async fn execute_locked<O: Operation>(
         cx.write_intents(&plan.part.intents).await?;
     }
 
-    let ended =
-        kopsrun_step_engine::run(&plan.part.steps, cx, &cx.site.hint_completer, &cx.stop).await?;
+    let ended = run_steps(&plan.part.steps).await?;
     let is_done = ended.is_done() && !cx.mode.plan_only;
 
     let mut report = Box::pin(operation.report(cx, &facts, ended)).await?;
@@ -114,7 +119,7 @@ async fn execute_locked<O: Operation>(
 /// Runs the waits that the plan begins with.
 ///
 /// Their failure is a refusal. So they must precede the intents, or later runs would take those for
-/// unfinished work. They also precede the baseline, in which a dead node must not count as Ready.
+/// unfinished work.
 async fn run_first_waits(cx: &RunContext, plan: &OperationPlan) -> Result<(), OperationStop> {
     let waits = &plan.part.first_waits;
     let ended = kopsrun_step_engine::run(waits, cx, &cx.site.hint_completer, &cx.stop).await?;

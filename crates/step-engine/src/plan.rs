@@ -32,6 +32,9 @@ pub struct PlanPart {
     /// Steps that change nothing, and wait until what the plan assumes is true. They run before all
     /// `steps`, and their failure is a refusal.
     pub first_waits: Vec<SharedStep>,
+    /// Steps that leave the cluster as it is. They follow the first waits, and precede the intents
+    /// and the driver's record of the cluster's health.
+    pub preparation: Vec<SharedStep>,
     pub steps: Vec<SharedStep>,
     /// The intents, which are saved before the first change.
     pub intents: Vec<PlanIntent>,
@@ -67,6 +70,7 @@ impl PlanPart {
             planned: planned.collect(),
             notes,
             first_waits: Vec::new(),
+            preparation: Vec::new(),
             steps,
             intents: Vec::new(),
             effects: PlanEffects::default(),
@@ -89,6 +93,12 @@ impl PlanPart {
             first_waits: vec![wait],
             ..Self::default()
         }
+    }
+
+    /// Makes the steps of this part its [`Self::preparation`]. Only first waits may precede it.
+    pub fn into_preparation(mut self) -> Self {
+        self.preparation.append(&mut self.steps);
+        self
     }
 
     /// Joins `parts` in their order.
@@ -137,6 +147,7 @@ impl PlanPart {
         self.notes.extend(other.notes);
         self.planned.extend(other.planned);
         self.first_waits.extend(other.first_waits);
+        self.preparation.extend(other.preparation);
         self.steps.extend(other.steps);
         self.intents.extend(other.intents);
 

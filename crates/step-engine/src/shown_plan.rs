@@ -5,8 +5,9 @@ use crate::OperationError;
 use kopsrun_journal::{PlannedStep, RunEvent};
 use std::path::Path;
 
-/// The id of a step that changes nothing, and that leaves the plan by itself within a minute.
-pub const WAIT_FOR_KUBELET: &str = "wait-unreachable";
+/// The ids of two steps that change nothing, and that leave the plan by themselves within minutes.
+pub const WAIT_FOR_LEASE: &str = "wait-lease";
+pub const WAIT_FOR_UNREACHABLE: &str = "wait-unreachable";
 
 /// Refuses unless these steps are those that the run `shown` has planned.
 pub fn require_same_steps(
@@ -32,12 +33,12 @@ pub fn require_same_steps(
     }
 }
 
-/// Returns the id and title of each step that is not done, other than [`WAIT_FOR_KUBELET`].
+/// Returns the id and title of each step that is not done, other than the two waits above.
 /// Sentences are left out, because they contain numbers that change all the time.
 fn open_steps(steps: &[PlannedStep]) -> Vec<(&str, &str)> {
     let open = steps
         .iter()
-        .filter(|step| !step.done && step.id != WAIT_FOR_KUBELET);
+        .filter(|step| !step.done && ![WAIT_FOR_LEASE, WAIT_FOR_UNREACHABLE].contains(&&*step.id));
     open.map(|step| (step.id.as_str(), step.title.as_str()))
         .collect()
 }

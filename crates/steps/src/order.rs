@@ -19,13 +19,17 @@ pub enum NodePlacement {
 #[derive(Default)]
 pub struct NodeParts {
     pub placement: NodePlacement,
-    /// Waits until the old node is known to be dead. No change may precede it.
-    pub wait: PlanPart,
+    /// Waits until the old kubelet is known to be gone. No change may precede it.
+    pub wait_for_lease: PlanPart,
+    /// Waits until Kubernetes knows that too. No change of the cluster may precede it.
+    pub wait_for_unreachable: PlanPart,
     pub before_hook: PlanPart,
     /// Moves clients away from the old API server.
     pub move_clients: PlanPart,
     /// Installs the software on the machine, without affecting the cluster.
     pub prepare: PlanPart,
+    /// Gives the cluster an API endpoint that the new node can join through.
+    pub move_endpoint: PlanPart,
     /// Starts the kubelet early. Empty unless the etcd member is a static pod, which needs it.
     pub start_kubelet: PlanPart,
     /// Joins the node, checks that it works, and lets it take pods.
@@ -54,8 +58,22 @@ pub struct MemberParts {
 }
 
 pub fn order_steps(node: &NodeParts, member: &MemberParts) -> PlanPart {
+    // The machine is prepared while Kubernetes notices the loss, unless that would delay the hook
+    // or the clients' move to a working API server.
+    let is_prepared_early = !node.wait_for_unreachable.steps.is_empty()
+        && node.before_hook.steps.is_empty()
+        && node.move_clients.steps.is_empty();
+    let mut prepare = node.prepare.clone();
+    let mut preparation = PlanPart::default();
+    if is_prepared_early {
+        preparation = std::mem::take(&mut prepare);
+    }
+    let preparation = preparation
+        .followed_by(node.wait_for_unreachable.clone())
+        .into_preparation();
+
+    let prepare = &prepare.followed_by(node.move_endpoint.clone());
     let NodeParts {
-        prepare,
         start_kubelet,
         admit,
         leave,
@@ -85,7 +103,8 @@ pub fn order_steps(node: &NodeParts, member: &MemberParts) -> PlanPart {
         until_voter = until_voter.without_undo();
     }
 
-    PlanPart::concat([&member.opening, &node.wait, &until_voter, &member.events])
+    PlanPart::concat([&member.opening, &node.wait_for_lease, &preparation])
+        .followed_by(PlanPart::concat([&until_voter, &member.events]))
         .followed_by(PlanPart::concat(after_member))
         .followed_by(PlanPart::concat([
             &member.api_servers,
@@ -166,6 +185,30 @@ mod tests {
                 format!("clients {order} servers hook")
             );
         }
+    }
+
+    #[test]
+    fn a_machine_is_prepared_while_kubernetes_notices_the_loss() {
+        let list_preparation = |move_clients| {
+            let node = NodeParts {
+                placement: NodePlacement::NewMachine,
+                wait_for_unreachable: part("wait"),
+                move_clients,
+                prepare: part("prepare"),
+                ..NodeParts::default()
+            };
+            let whole = order_steps(&node, &MemberParts::default());
+            [whole.preparation, whole.steps].map(|steps| {
+                let ids: Vec<_> = steps.iter().map(|step| step.id()).collect();
+                ids.join(" ")
+            })
+        };
+
+        assert_eq!(list_preparation(PlanPart::default()), ["prepare wait", ""]);
+        assert_eq!(
+            list_preparation(part("clients")),
+            ["wait", "clients prepare"]
+        );
     }
 
     #[test]

@@ -23,7 +23,8 @@ impl ReplaceOptions {
             .unwrap_or_default();
         parts.placement = found.placement;
         if let Some(node) = &found.awaited_node {
-            parts.wait = wait_for_kubelet::plan_part(cx, node);
+            parts.wait_for_lease = wait_for_kubelet::plan_lease_wait(cx, node);
+            parts.wait_for_unreachable = wait_for_kubelet::plan_unreachable_wait(cx, node);
         }
         parts.leave = found
             .leave

@@ -1,16 +1,21 @@
-//! The step that waits until Kubernetes marks the old node as unreachable, which takes about 40 s.
+//! The steps that wait until the old machine is known to be dead. They are in the plan only if
+//! another machine has the node's address, but Kubernetes has not marked the node unreachable yet.
 //!
-//! It is in the plan only if another machine has the node's address, but the old kubelet reported a
-//! moment ago. The rest of the plan assumes that the old machine is dead, so this step is the first.
-//! The driver runs it before it saves any intent, and reports its failure as a refusal.
+//! The old kubelet's Lease ends after 40 s. From then on the new machine may be prepared. The mark
+//! comes up to a minute later if the dead machine had the leading controller manager. The cluster
+//! is changed only after it, because the driver's baseline must not count the dead node as Ready.
 
-use kopsrun_cluster::kube::is_unreachable;
+use jiff::Timestamp;
+use kopsrun_cluster::kube::{Lease, is_unreachable};
 use kopsrun_facts::connections::RunConnections;
-use kopsrun_step_engine::shown_plan::WAIT_FOR_KUBELET;
+use kopsrun_step_engine::hint::suggest_command;
+use kopsrun_step_engine::shown_plan::{WAIT_FOR_LEASE, WAIT_FOR_UNREACHABLE};
 use kopsrun_step_engine::step::StepDefinition;
-use kopsrun_step_engine::{OperationError, PlanEffects, PlanPart, RunContext, StepCheck};
+use kopsrun_step_engine::{
+    OperationError, PlanEffects, PlanPart, RunContext, SharedStep, StepCheck,
+};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The time limit for Kubernetes to notice that a kubelet is gone.
 const NOT_READY_LIMIT: Duration = Duration::from_secs(120);
@@ -21,22 +26,36 @@ struct AwaitedNode {
     name: String,
 }
 
-pub(super) fn plan_part(cx: &RunContext, node: &str) -> PlanPart {
-    let awaited = AwaitedNode {
+fn bind_step(step: StepDefinition<AwaitedNode>, cx: &RunContext, node: &str) -> SharedStep {
+    step.bind_context(&Arc::new(AwaitedNode {
         cx: cx.clone(),
         name: node.to_owned(),
-    };
-    let step = StepDefinition::new(WAIT_FOR_KUBELET, check, run)
-        .title(format!("Wait until {node} is marked unreachable"))
+    }))
+}
+
+/// Plans the first wait of the run. The driver reports its failure as a refusal.
+pub(super) fn plan_lease_wait(cx: &RunContext, node: &str) -> PlanPart {
+    let step = StepDefinition::once(WAIT_FOR_LEASE, wait_for_lease)
+        .title(format!("Wait until the Lease of {node} ends"))
         .sentence(format!(
             "the old kubelet of {node} reported recently; if it keeps reporting, stop before any change"
-        ))
-        .bind_context(&Arc::new(awaited));
+        ));
 
-    PlanPart::from_first_wait(step).with_effects(PlanEffects {
+    PlanPart::from_first_wait(bind_step(step, cx, node)).with_effects(PlanEffects {
         dead_nodes: vec![node.to_owned()],
         ..PlanEffects::default()
     })
+}
+
+pub(super) fn plan_unreachable_wait(cx: &RunContext, node: &str) -> PlanPart {
+    let step = StepDefinition::new(
+        WAIT_FOR_UNREACHABLE,
+        check_unreachable,
+        wait_for_unreachable,
+    )
+    .title(format!("Wait until {node} is marked unreachable"))
+    .sentence("the cluster is changed only after Kubernetes has noticed the loss");
+    PlanPart::from_steps([bind_step(step, cx, node)])
 }
 
 impl AwaitedNode {
@@ -44,34 +63,104 @@ impl AwaitedNode {
         let node = self.cx.kube().await?.node(&self.name).await?;
         Ok(node.as_ref().is_none_or(is_unreachable))
     }
+
+    fn describe_living_kubelet(&self) -> OperationError {
+        OperationError::new(format!(
+            "the kubelet of {} still reports to the cluster, but not from the machine at its address",
+            self.name
+        ))
+        .hint("the old machine is running at another address: power it off first")
+    }
 }
 
-async fn check(node: &AwaitedNode) -> Result<StepCheck, OperationError> {
-    let is_done = node.is_unreachable().await?;
-    Ok(StepCheck::done_if(
-        is_done,
-        "the old kubelet no longer reports",
-    ))
-}
-
-async fn run(node: &AwaitedNode) -> Result<(), OperationError> {
-    let probe = async || {
-        Ok(if node.is_unreachable().await? {
-            Ok(())
-        } else {
-            Err(format!(
-                "the kubelet of {} still reports to the cluster, but not from the machine at its address",
-                node.name
-            ))
-        })
+/// Returns true if the Lease has ended. `unchanged` is the time for which this run has seen it stay
+/// the same.
+///
+/// The Lease has the time of the old machine's clock, which may be wrong. So its age counts only
+/// once a renewal was missed: a kubelet renews after a quarter of the duration.
+fn has_ended(lease: &Lease, unchanged: Duration, now: Timestamp) -> bool {
+    let spec = lease.spec.clone().unwrap_or_default();
+    let (Some(renewed), Some(seconds)) = (spec.renew_time, spec.lease_duration_seconds) else {
+        return false;
     };
-    let on_timeout = |why| {
-        OperationError::new(why)
-            .hint("the old machine is running at another address: power it off first")
+    let duration = Duration::from_secs(seconds.unsigned_abs().into());
+    let age = Duration::try_from(now.duration_since(renewed.0)).unwrap_or_default();
+    unchanged > duration || age > duration && unchanged > duration / 3
+}
+
+async fn wait_for_lease(node: &AwaitedNode) -> Result<String, OperationError> {
+    let kube = node.cx.kube().await?;
+    let mut wait = node.cx.wait().begin("the old kubelet's Lease to end");
+    let mut last_seen = None;
+    let mut since = Instant::now();
+
+    while !node.is_unreachable().await? {
+        // While no API server answers, a living kubelet can't renew either. So the count begins again.
+        let lease = kube.lease("kube-node-lease", &node.name).await;
+        let lease = lease.unwrap_or_default();
+        if lease != last_seen {
+            last_seen = lease;
+            since = Instant::now();
+        }
+        if let Some(lease) = &last_seen
+            && has_ended(lease, since.elapsed(), Timestamp::now())
+        {
+            break;
+        }
+
+        if wait.duration() > NOT_READY_LIMIT {
+            return Err(node.describe_living_kubelet());
+        }
+        wait.pause(PAUSE, "").await?;
+    }
+    Ok("the old kubelet no longer reports".to_owned())
+}
+
+async fn check_unreachable(node: &AwaitedNode) -> Result<StepCheck, OperationError> {
+    Ok(StepCheck::done_if(node.is_unreachable().await?, ""))
+}
+
+async fn wait_for_unreachable(node: &AwaitedNode) -> Result<(), OperationError> {
+    let probe = async || {
+        let is_marked = node.is_unreachable().await?;
+        Ok(is_marked.then_some(()).ok_or_else(String::new))
+    };
+    let on_timeout = |_| {
+        OperationError::new(format!(
+            "Kubernetes has not marked {} unreachable",
+            node.name
+        ))
+        .hint("if the old machine has started again at another address, power it off")
+        .hint(suggest_command(
+            "otherwise check the controller manager",
+            "kopsrun doctor",
+        ))
     };
 
     let what = "the old node to become unreachable";
     let wait = node.cx.wait();
     wait.until(what, PAUSE, NOT_READY_LIMIT, probe, on_timeout)
         .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_wrong_clock_does_not_end_the_lease_of_a_living_kubelet() {
+        let spec =
+            json!({ "renewTime": "2027-01-01T00:00:00.000000Z", "leaseDurationSeconds": 40 });
+        let lease = serde_json::from_value(json!({ "spec": spec })).expect("a Lease");
+        let has_ended_at = |now: &str, unchanged| {
+            let now = now.parse().expect("a time");
+            has_ended(&lease, Duration::from_secs(unchanged), now)
+        };
+
+        assert!(!has_ended_at("2027-01-01T05:00:00Z", 11));
+        assert!(has_ended_at("2027-01-01T00:00:41Z", 14));
+        assert!(!has_ended_at("2027-01-01T00:00:39Z", 30));
+        assert!(has_ended_at("2026-12-31T00:00:00Z", 41));
+    }
 }

@@ -121,7 +121,8 @@ fn nothing_precedes_the_wait_for_the_old_kubelet() {
     let plan = options.plan(&cluster.cx, &facts);
     let plan = plan.unwrap_or_else(|stop| panic!("{:?}", stop.into_report()));
 
-    assert_eq!(plan.part.planned[0].id, "wait-unreachable");
-    assert_eq!(plan.part.first_waits[0].id(), "wait-unreachable");
+    assert_eq!(plan.part.planned[0].id, "wait-lease");
+    assert_eq!(plan.part.first_waits[0].id(), "wait-lease");
+    assert_eq!(plan.part.preparation[0].id(), "wait-unreachable");
     assert_eq!(plan.part.effects.dead_nodes, ["node3"]);
 }

@@ -29,8 +29,8 @@ impl JoinFindings {
         NodeParts {
             prepare: PlanPart::from_notes(self.notes.clone())
                 .ends_with(self.packages.as_ref().map(|packages| packages.step()))
-                .ends_with(Some(prepare_machine::step(node_join, hosts)))
-                .ends_with(self.endpoint.as_ref().map(move_endpoint::step)),
+                .ends_with(Some(prepare_machine::step(node_join, hosts))),
+            move_endpoint: PlanPart::from_steps(self.endpoint.as_ref().map(move_endpoint::step)),
             start_kubelet: PlanPart::from_steps(
                 runs_etcd.then(|| start_kubelet::step(node_join, hosts)),
             ),
