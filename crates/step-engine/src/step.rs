@@ -190,3 +190,78 @@ pub(super) fn make_final(step: SharedStep) -> SharedStep {
         .point_of_no_return()
         .bind_context(&Arc::new(step))
 }
+
+/// Makes `later` run during `step`. It keeps its place in the plan, where its result is reported.
+/// Both must be [`StepDefinition::once`] steps without an undo.
+pub fn run_side_by_side(step: &mut SharedStep, later: &mut SharedStep) {
+    struct StepPair {
+        first: SharedStep,
+        later: SharedStep,
+        later_result: OnceLock<Result<(), OperationError>>,
+    }
+
+    async fn read_result(step: &SharedStep) -> Result<String, OperationError> {
+        Ok(match step.check().await? {
+            StepCheck::Done(how) => how,
+            StepCheck::Needed | StepCheck::Blocked(_) => String::new(),
+        })
+    }
+
+    async fn run_both(pair: &StepPair) -> Result<String, OperationError> {
+        // Let both finish, so that each cleans up.
+        let (first, later) = tokio::join!(pair.first.run(), pair.later.run());
+        pair.later_result.get_or_init(|| later);
+        first?;
+        read_result(&pair.first).await
+    }
+
+    async fn report_later(pair: &StepPair) -> Result<String, OperationError> {
+        let result = pair.later_result.get().cloned();
+        result.expect("a step runs only after the steps before it")?;
+        read_result(&pair.later).await
+    }
+
+    let pair = Arc::new(StepPair {
+        first: Arc::clone(step),
+        later: Arc::clone(later),
+        later_result: OnceLock::new(),
+    });
+    *step = StepDefinition::once(step.id(), run_both)
+        .title(step.title())
+        .sentence(step.sentence())
+        .bind_context(&pair);
+    *later = StepDefinition::once(later.id(), report_later)
+        .title(later.title())
+        .sentence(later.sentence())
+        .bind_context(&pair);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::sync::Barrier;
+
+    #[tokio::test]
+    async fn steps_side_by_side_keep_their_own_results() {
+        async fn stage(both: &Barrier) -> Result<String, OperationError> {
+            both.wait().await;
+            Ok("staged".to_owned())
+        }
+        async fn try_start(both: &Barrier) -> Result<String, OperationError> {
+            both.wait().await;
+            Err(OperationError::new("unknown flag"))
+        }
+
+        let both = Arc::new(Barrier::new(2));
+        let mut first = StepDefinition::once("stage", stage).bind_context(&both);
+        let mut later = StepDefinition::once("trial", try_start).bind_context(&both);
+        run_side_by_side(&mut first, &mut later);
+
+        assert_eq!(first.run().await, Ok(()));
+        assert_eq!(
+            first.check().await,
+            Ok(StepCheck::Done("staged".to_owned()))
+        );
+        assert_eq!(later.run().await, Err(OperationError::new("unknown flag")));
+    }
+}

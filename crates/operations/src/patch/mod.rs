@@ -112,7 +112,9 @@ impl Operation for PatchOptions {
             RebootPolicy::Never => "install updates, restart services",
         };
 
-        let mut all = vec![steps::stage::step(&facts.rollout, "the updates")];
+        let targets = facts.waves.iter().flatten();
+        let hosts = targets.map(|target| target.host.clone()).collect();
+        let mut all = vec![steps::stage::step(&facts.rollout, "the updates", hosts)];
         for wave in self.rolling.join_waves(facts.waves.clone()) {
             let title = format!("Patch {}", list_some(rolling::names(&wave)));
             all.push(steps::wave::step(&facts.rollout, wave, title, what));

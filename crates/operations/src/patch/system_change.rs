@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-const PAUSE: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_millis(500);
 /// The time limit for an answer during a reboot: a connection to a machine that went down may hang.
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 
@@ -279,9 +279,15 @@ async fn wait<F: Future<Output = Result<(), OperationError>>>(
 }
 
 impl NodeChange for SystemChange {
-    fn stage<'a>(&'a self, rollout: &'a RollingContext) -> ChangeResult<'a, ()> {
+    fn stage_hosts<'a>(
+        &'a self,
+        rollout: &'a RollingContext,
+        hosts: &'a [String],
+    ) -> ChangeResult<'a, ()> {
         Box::pin(async {
-            let hosts = self.hosts.iter();
+            let hosts = hosts
+                .iter()
+                .filter_map(|host| self.hosts.get_key_value(host));
             let outdated = hosts.filter(|(_, state)| !state.updates.is_empty());
             let downloads = outdated.map(async |(host, state)| {
                 let packages = self.open_packages(&rollout.cx, host).await?;

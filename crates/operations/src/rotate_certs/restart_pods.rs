@@ -33,10 +33,6 @@ async fn list_older_pods(
 }
 
 impl NodeChange for PodRestart {
-    fn stage<'a>(&'a self, _: &'a RollingContext) -> ChangeResult<'a, ()> {
-        Box::pin(async { Ok(()) })
-    }
-
     fn is_applied<'a>(
         &'a self,
         rollout: &'a RollingContext,

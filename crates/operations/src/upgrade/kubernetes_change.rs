@@ -15,7 +15,7 @@ use kopsrun_state::{ClusterState, PlanResult, collect_all};
 use kopsrun_step_engine::groups;
 use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
 use kopsrun_step_engine::wording::list_some;
-use kopsrun_step_engine::{RunContext, SharedStep};
+use kopsrun_step_engine::{OperationError, RunContext, SharedStep};
 use kopsrun_steps::bundle_supply::{BundleSupply, BundleVersion};
 use kopsrun_steps::provisioner::NodeProvisioner;
 use kopsrun_steps::rolling::{
@@ -220,8 +220,38 @@ impl KubernetesChange {
 
     /// Returns the step that copies the software to all hosts, or `None` if there are no hosts.
     pub(super) fn stage_step(&self, rollout: &Arc<RollingContext>) -> Option<SharedStep> {
+        let hosts = self.targets().map(|target| target.node.host.clone());
         (!self.hosts_by_provisioner().is_empty())
-            .then(|| steps::stage::step(rollout, &self.version))
+            .then(|| steps::stage::step(rollout, &self.version, hosts.collect()))
+    }
+
+    /// Returns true if a trial start needs nothing of the staging, because it pulls its images.
+    pub(super) fn is_trial_independent(&self) -> bool {
+        self.targets().all(|target| {
+            target.provisioner == NodeProvisioner::Kubeadm
+                && self.bundles.for_host(&target.node.host).is_none()
+        })
+    }
+
+    /// Stages the version on those hosts for which `is_selected` returns true.
+    async fn stage_selected(
+        &self,
+        rollout: &RollingContext,
+        is_selected: impl Fn(&NodeProvisioner, &str) -> bool,
+    ) -> Result<(), OperationError> {
+        let part = if self.back {
+            UpgradePart::StageBack
+        } else {
+            UpgradePart::Stage
+        };
+        for (provisioner, mut hosts) in self.hosts_by_provisioner() {
+            hosts.retain(|host| is_selected(provisioner, host));
+            if !hosts.is_empty() {
+                let software = self.software(rollout, false);
+                run_part(provisioner, part, &hosts.join(","), software).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the steps of the waves, then one step for the workers that skip this version.
@@ -253,26 +283,33 @@ impl KubernetesChange {
 }
 
 impl NodeChange for KubernetesChange {
-    fn stage<'a>(&'a self, rollout: &'a RollingContext) -> ChangeResult<'a, ()> {
+    /// Stages the bundles, the workers that skip this version, and kubespray's facts of all hosts.
+    fn stage_cluster<'a>(&'a self, rollout: &'a RollingContext) -> ChangeResult<'a, ()> {
         Box::pin(async {
-            let part = if self.back {
-                UpgradePart::StageBack
-            } else {
-                UpgradePart::Stage
-            };
             self.bundles.copy_packages(&rollout.cx.site).await?;
             self.bundles.import_images(&rollout.cx.site).await?;
-            for (provisioner, hosts) in self.hosts_by_provisioner() {
-                run_part(
-                    provisioner,
-                    part,
-                    &hosts.join(","),
-                    self.software(rollout, false),
-                )
-                .await?;
-            }
-            Ok(())
+
+            let followers: BTreeSet<_> = self
+                .followers
+                .iter()
+                .map(|target| target.node.host.as_str())
+                .collect();
+            self.stage_selected(rollout, |provisioner, host| {
+                matches!(provisioner, NodeProvisioner::Kubespray(_)) || followers.contains(host)
+            })
+            .await
         })
+    }
+
+    fn stage_hosts<'a>(
+        &'a self,
+        rollout: &'a RollingContext,
+        hosts: &'a [String],
+    ) -> ChangeResult<'a, ()> {
+        Box::pin(self.stage_selected(rollout, |provisioner, host| {
+            !matches!(provisioner, NodeProvisioner::Kubespray(_))
+                && hosts.iter().any(|own| own == host)
+        }))
     }
 
     fn is_applied<'a>(

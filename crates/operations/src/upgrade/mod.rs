@@ -37,6 +37,7 @@ use kopsrun_cluster::ReleaseVersion;
 use kopsrun_facts::connections::RunConnections;
 use kopsrun_state::{ClusterState, PlanResult};
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
+use kopsrun_step_engine::step::run_side_by_side;
 use kopsrun_step_engine::{OperationPlan, PlanPart, RunContext, StepsEnd, groups};
 use kopsrun_steps::rolling::{self, RollingContext, RollingOptions, steps};
 use kopsrun_steps::{change_settings, lock_cluster};
@@ -143,11 +144,20 @@ impl Operation for UpgradeOptions {
         };
 
         // All versions are staged first, so that missing software is found before any change.
-        let mut part = PlanPart::from_notes(facts.notes.clone());
-        for (change, roll) in &facts.rolls {
-            part = part.ends_with(change.stage_step(roll));
+        let rolls = facts.rolls.iter();
+        let mut stages: Vec<_> = rolls
+            .filter_map(|(change, roll)| change.stage_step(roll))
+            .collect();
+        let mut trials = facts.trials.clone();
+        if facts
+            .rolls
+            .iter()
+            .all(|(change, _)| change.is_trial_independent())
+            && let (Some(stage), Some(trial)) = (stages.first_mut(), trials.steps.first_mut())
+        {
+            run_side_by_side(stage, trial);
         }
-        part = part.followed_by(facts.trials.clone());
+        let mut part = PlanPart::new(facts.notes.clone(), stages).followed_by(trials);
 
         if let Some(etcd) = &facts.etcd {
             let gate = etcd.disturbs().then(|| steps::gate::step(last));

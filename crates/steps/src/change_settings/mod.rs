@@ -486,10 +486,6 @@ impl SettingsChange {
 }
 
 impl NodeChange for SettingsChange {
-    fn stage<'a>(&'a self, _: &'a RollingContext) -> ChangeResult<'a, ()> {
-        Box::pin(async { Ok(()) })
-    }
-
     fn is_applied<'a>(
         &'a self,
         rollout: &'a RollingContext,

@@ -173,8 +173,20 @@ pub enum NodeAvailability {
 
 /// The change that is applied to the machines. Each method may be called more than once.
 pub trait NodeChange: Send + Sync {
-    /// Puts everything that the change needs on all machines. Changes nothing that is running.
-    fn stage<'a>(&'a self, rollout: &'a RollingContext) -> ChangeResult<'a, ()>;
+    /// Stages what all machines need before the first one is changed. Changes nothing that is
+    /// running.
+    fn stage_cluster<'a>(&'a self, _rollout: &'a RollingContext) -> ChangeResult<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Puts what their own change needs on these machines. Changes nothing that is running.
+    fn stage_hosts<'a>(
+        &'a self,
+        _rollout: &'a RollingContext,
+        _hosts: &'a [String],
+    ) -> ChangeResult<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
 
     fn is_applied<'a>(
         &'a self,
@@ -244,6 +256,7 @@ pub struct RolloutProgress {
     moved: tokio::sync::Mutex<BTreeMap<String, BTreeSet<String>>>,
     /// The names of the workers that were changed and verified, and not started again since.
     finished: tokio::sync::Mutex<BTreeSet<String>>,
+    staging: steps::stage::LateStaging,
 }
 
 impl RollingContext {

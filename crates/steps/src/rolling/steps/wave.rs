@@ -150,12 +150,14 @@ async fn run(wave: &NodeWave) -> Result<(), OperationError> {
                 .iter()
                 .map(|index| wave.targets[*index].clone())
                 .collect();
+            rollout.stage_targets(&targets).await?;
             rollout.check_before_start(&targets, &running).await?;
         }
         Ok(next)
     };
     let change = async |index: usize| wave.complete_node(&wave.targets[index]).await;
-    sliding_window::change_nodes(wave.targets.len(), admit, change).await
+    let changes = sliding_window::change_nodes(wave.targets.len(), admit, change);
+    rollout.stage_beside(&wave.targets, changes).await
 }
 
 /// Returns unchanged nodes to service. Fails if a node may have been changed: the operator must
@@ -408,10 +410,6 @@ mod tests {
     struct UnusedChange;
 
     impl NodeChange for UnusedChange {
-        fn stage<'a>(&'a self, _: &'a RollingContext) -> ChangeResult<'a, ()> {
-            unreachable!("an undo stages nothing")
-        }
-
         fn is_applied<'a>(
             &'a self,
             _: &'a RollingContext,
