@@ -18,7 +18,7 @@ pub const START_LIMIT: Duration = Duration::from_secs(360);
 /// The time that components which have served may take to stay up.
 const STABLE_LIMIT: Duration = Duration::from_secs(60);
 const STEP_FILE: &str = "restart.yml";
-const PAUSE: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_millis(300);
 pub const LOG_HINT: &str = "check the log of the component's systemd unit on the node, or for a static pod: journalctl -u kubelet";
 
 /// Starts the stopped components that systemd runs. Static pods are left to the kubelet.
