@@ -117,7 +117,11 @@ fn try_changes(name: &str, is_chosen: impl Fn(&str) -> bool) {
         .filter(|change| is_chosen(change.2))
     {
         declare(lab, &variables);
-        apply(lab, &["--ready-timeout=60s"]).says(if stop == PLAN { 5 } else { 2 }, &[stop, why]);
+        let ran = apply(lab, &["--ready-timeout=60s"]);
+        ran.says(if stop == PLAN { 5 } else { 2 }, &[stop, why]);
+        if stop == TRIAL && why.starts_with("unknown flag") {
+            ran.says(2, &["kubeadm-config: remove it there"]);
+        }
         assert_eq!(read_settings(lab), before, "{variables}");
         assert!(!cluster.cordoned("node4"), "{variables}");
     }
