@@ -230,7 +230,10 @@ fn earlier_set_and_an_upgrade_bring_no_old_key_back() {
         "--pod-selector=app=none",
     ];
     run_shown(lab, &upgrade, &[]).says(5, &["is under way"]);
-    run_shown(lab, &["certs", "renew", "--yes"], &[]).says(0, &[]);
+    let renewed = run_shown(lab, &["certs", "renew", "--yes"], &[]);
+    renewed.says(0, &[]);
+    // The controllers have mounted their kubeconfigs, but one restart is enough for them.
+    assert!(!renewed.text().contains("have mounted"), "{renewed}");
     commit_keys(&cluster, false);
     lab.sh(
         "node1",

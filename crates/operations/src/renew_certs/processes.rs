@@ -78,6 +78,9 @@ pub(super) async fn find_stale_processes(
 /// Stops the containers that have mounted one of these files individually, as kube-vip does with
 /// `admin.conf`. A new file replaces the old one by a rename, so such a container would keep the
 /// old certificate forever. The kubelet starts it again with the new one.
+///
+/// The components of [`find_stale_processes`] are left out, because they are restarted later. A
+/// kubelet delays a second restart by ten seconds or more.
 pub(super) async fn restart_mounting_pods(
     cx: &RunContext,
     remote: &RemoteHost,
@@ -88,10 +91,18 @@ pub(super) async fn restart_mounting_pods(
     }
     let selector =
         ProcessSelector::ReplacedMount(paths.iter().map(|&path| path.to_owned()).collect());
-    let ended = remote
-        .select_processes(selector, Some(ProcessSignal::Term))
-        .await?;
-    if !ended.is_empty() {
+    let mut mounting = remote.select_processes(selector, None).await?;
+    let stale = find_stale_processes(remote, &read_machine(remote).await?, paths).await?;
+    for process in stale.iter().filter_map(|state| state.process.as_ref()) {
+        mounting.retain(|other| other.pid != process.pid);
+    }
+
+    for process in &mounting {
+        remote
+            .signal_process(process.pid, ProcessSignal::Term)
+            .await?;
+    }
+    if !mounting.is_empty() {
         cx.inform(
             Some(&remote.name),
             "restarting the pods that have mounted a renewed file".to_owned(),
