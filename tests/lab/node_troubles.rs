@@ -125,6 +125,43 @@ fn a_renewal_excuses_only_faults_from_before_its_first_try() {
     ClusterCheck::new(&cluster, &PLANES, &NODES[..4]).assert_healthy("a repeated renewal");
 }
 
+#[test]
+#[ignore = "make test-full"]
+fn a_new_machine_is_prepared_only_when_the_old_kubelet_is_silent() {
+    let cluster = KubeCluster::with_one_plane("justdied");
+    let lab = &cluster.0;
+    let replace = [
+        "replace-node",
+        "node4",
+        "--yes",
+        "--accept-new-host-key=node4",
+    ];
+    // A stand-in for the old kubelet at another address: the lab can't move a running machine.
+    let renew_lease = || {
+        let now = format!("{:.6}", jiff::Timestamp::now());
+        let patch = serde_json::json!({ "spec": { "renewTime": now } }).to_string();
+        cluster.kubectl(&["-n=kube-node-lease", "patch", "lease/node4", "-p", &patch]);
+    };
+
+    renew_lease();
+    lab.run(&["replace", "node4"]);
+    let mut run = lab.start(&replace);
+    while run.try_wait().expect("a child").is_none() {
+        renew_lease();
+        std::thread::sleep(std::time::Duration::from_secs(3));
+    }
+    assert_eq!(run.wait().expect("it has ended").code(), Some(5));
+    assert!(lab.recorded("step_failed", "wait-lease"));
+    assert!(!lab.recorded("step_started", "prepare-machine"));
+
+    // No intent is saved yet, and the next run must accept the prepared machine all the same.
+    assert!(lab.kill_at(&replace, ("step_started", "wait-unreachable", 0)));
+    assert!(lab.recorded("step_succeeded", "prepare-machine"));
+    lab.succeed(&replace).says(0, &["node4 is Ready"]);
+    ClusterCheck::new(&cluster, cluster.control_planes(), &ONE_PLANE)
+        .assert_healthy("a replacement");
+}
+
 /// After six seconds instead of 45; a busy machine may be silent for three.
 fn notices_soon_that_a_host_is_gone(cluster: &KubeCluster) {
     let text = fs::read_to_string(cluster.0.inventory()).expect("an inventory");
