@@ -93,11 +93,10 @@ pub(super) fn on_disk(path: &Path) -> io::Result<StreamDigest> {
 
 /// Writes the content of a packed file to `into`. `keys` is `None` for an unencrypted file.
 pub(super) fn unpack(
-    path: &Path,
+    file: impl Read,
     keys: Option<&[x25519::Identity]>,
     into: impl Write,
 ) -> io::Result<StreamDigest> {
-    let file = File::open(path)?;
     let mut into = HashingWriter::new(into);
     match keys {
         None => decompress(file, &mut into)?,
@@ -142,13 +141,14 @@ mod tests {
             let keys = [key.clone()];
             let keys = (!recipients.is_empty()).then_some(&keys[..]);
             let mut back = Vec::new();
-            let seen = unpack(&path, keys, &mut back).expect("unpacked");
+            let open = || File::open(&path).expect("there");
+            let seen = unpack(open(), keys, &mut back).expect("unpacked");
             assert!(back == content);
             assert_eq!(seen.sha256, hex::encode(Sha256::digest(&content)));
 
             if keys.is_some() {
                 let stranger = [crate::encryption::generate_identity()];
-                let error = unpack(&path, Some(&stranger), io::sink()).expect_err("locked");
+                let error = unpack(open(), Some(&stranger), io::sink()).expect_err("locked");
                 assert_eq!(error.to_string(), "wrong decryption key");
             }
         }

@@ -32,6 +32,7 @@ mod error;
 pub mod find_certificates;
 pub mod fingerprint;
 mod full_backup;
+mod growing_file;
 mod key_directory;
 mod known_clusters;
 pub mod manifest;

@@ -80,7 +80,8 @@ impl BackupSet {
             .transpose()
             .map_err(|error| locked(error.to_string()))?;
 
-        compress::unpack(&path, identities.as_deref(), into).map_err(|error| match error.kind() {
+        let file = fs::File::open(&path).map_err(BackupError::io(&path))?;
+        compress::unpack(file, identities.as_deref(), into).map_err(|error| match error.kind() {
             io::ErrorKind::PermissionDenied if keys.is_empty() && identities.is_some() => locked(
                 "the set is encrypted and no key was given (the controller has none that opens it)"
                     .to_owned(),

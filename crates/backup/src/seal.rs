@@ -4,6 +4,7 @@ use super::backup_set::{BackupSet, IncompleteSet, private_file};
 use super::compress;
 use super::encryption::{DecryptionKeys, KEY_FILE, SetEncryption};
 use super::error::BackupError;
+use super::growing_file::GrowingFile;
 use super::manifest::{SetManifest, SetRecipients, StoredFile};
 use super::plain_data::PlainFile;
 use super::set_directory::SetDirectory;
@@ -12,6 +13,7 @@ use kopsrun_safe_types::foreign::{FileName, JoinName};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Read;
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -33,6 +35,8 @@ struct PackedFiles {
     /// the set's own key is created at that time.
     recipients: Option<Vec<PublicKey>>,
     stored: BTreeMap<FileName, StoredFile>,
+    /// The SHA-256 of the content of each file that was already unpacked again.
+    unpacked: BTreeMap<FileName, String>,
 }
 
 /// Runs `work` on a blocking thread. If the thread fails, the error names `path`.
@@ -105,11 +109,60 @@ impl SetPacker {
     }
 
     /// Writes the packed form of the set's file `name`.
-    pub(crate) fn pack_file(&self, name: &FileName, content: impl Read) -> Result<(), BackupError> {
-        let recipients = match &mut self.lock().recipients {
+    fn pack_file(&self, name: &FileName, content: impl Read) -> Result<(), BackupError> {
+        let path = self.part.entry(self.name_packed(name));
+        self.write_packed(name, content, private_file(&path)?)
+    }
+
+    /// Like [`Self::pack_file`], and unpacks the file again while it is written. So only its hash
+    /// on disk remains to be checked at the end.
+    pub(crate) fn pack_large_file(
+        &self,
+        name: &FileName,
+        content: impl Read,
+    ) -> Result<(), BackupError> {
+        let keys = self.seal.decryption_keys();
+        if keys.is_empty() {
+            return self.pack_file(name, content);
+        }
+
+        // With a passphrase, this writes the key file that the reader needs.
+        self.list_recipients()?;
+        let path = self.part.entry(self.name_packed(name));
+        let file = private_file(&path)?;
+        let growing = GrowingFile::default();
+        let follower = growing.open_follower(&path);
+        let unpack = || {
+            let identities = keys.identities_for_set(&self.part)?;
+            compress::unpack(follower?, Some(&identities), std::io::sink())
+        };
+
+        // The closure owns `growing`, so a failed write drops it, which ends the reader.
+        let back = std::thread::scope(move |threads| {
+            let reader = threads.spawn(unpack);
+            self.write_packed(name, content, file)?;
+            growing.mark_complete();
+            Ok::<_, BackupError>(reader.join().unwrap_or_else(|panic| resume_unwind(panic)))
+        })?;
+        let back = back.map_err(BackupError::io(&path))?;
+        self.lock().unpacked.insert(name.clone(), back.sha256);
+        Ok(())
+    }
+
+    fn list_recipients(&self) -> Result<Vec<PublicKey>, BackupError> {
+        Ok(match &mut self.lock().recipients {
             Some(recipients) => recipients.clone(),
             none => none.insert(self.seal.begin(&self.part)?).clone(),
-        };
+        })
+    }
+
+    fn write_packed(
+        &self,
+        name: &FileName,
+        content: impl Read,
+        into: File,
+    ) -> Result<(), BackupError> {
+        let recipients = self.list_recipients()?;
         let encryption = match self.seal {
             SetEncryption::Open => None,
             SetEncryption::Recipients(_) | SetEncryption::Identities { .. } => {
@@ -120,8 +173,7 @@ impl SetPacker {
 
         let file = self.name_packed(name);
         let path = self.part.entry(&file);
-        let written = compress::pack(content, private_file(&path)?, &recipients)
-            .map_err(BackupError::io(&path))?;
+        let written = compress::pack(content, into, &recipients).map_err(BackupError::io(&path))?;
         let stored = StoredFile {
             of: name.clone(),
             file: FileName::made_of(&file),
@@ -176,7 +228,8 @@ impl SetPacker {
             manifest,
             directory: self.directory.clone(),
         };
-        read_back(&set, &self.seal.decryption_keys())?;
+        let unpacked = self.lock().unpacked.clone();
+        read_back(&set, &self.seal.decryption_keys(), &unpacked)?;
         Ok(set.manifest)
     }
 
@@ -206,26 +259,27 @@ fn list_files(manifest: &SetManifest) -> impl Iterator<Item = (&FileName, &Strin
     snapshot.chain(manifest.nodes.iter().map(|n| (&n.archive, &n.sha256)))
 }
 
-/// Checks that each file unpacks to its original content. If only public keys are known, it checks the encrypted bytes on disk instead.
-fn read_back(set: &BackupSet, keys: &DecryptionKeys) -> Result<(), BackupError> {
+/// Checks the bytes of each file on disk, and that they unpack to the original content unless only
+/// public keys are known. `unpacked` has the hashes of the files that need not be unpacked again.
+fn read_back(
+    set: &BackupSet,
+    keys: &DecryptionKeys,
+    unpacked: &BTreeMap<FileName, String>,
+) -> Result<(), BackupError> {
     for (name, sum) in list_files(&set.manifest) {
         let Some(stored) = set.manifest.stored_file(name) else {
             continue;
         };
+        set.verify_stored(stored)?;
         if stored.encryption.is_some() && keys.is_empty() {
-            set.verify_stored(stored)?;
             continue;
         }
 
-        // Each pass keeps one processor busy. The file is our own, so it may be unpacked before its
-        // hash is known.
-        let mut verified = Ok(());
-        let back = std::thread::scope(|threads| {
-            threads.spawn(|| verified = set.verify_stored(stored));
-            set.unpack(stored, keys, std::io::sink())
-        });
-        verified?;
-        if back?.sha256 != *sum {
+        let back = match unpacked.get(name) {
+            Some(back) => back.clone(),
+            None => set.unpack(stored, keys, std::io::sink())?.sha256,
+        };
+        if back != *sum {
             return Err(BackupError::Damaged {
                 path: set.dir.entry(&stored.file),
                 reason: "the data read back differs from the data written: the disk may be faulty"
@@ -234,4 +288,36 @@ fn read_back(set: &BackupSet, keys: &DecryptionKeys) -> Result<(), BackupError> 
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::encryption::generate_identity;
+    use sha2::{Digest, Sha256};
+
+    #[test]
+    fn a_large_file_is_unpacked_while_it_is_written() {
+        let state = tempfile::tempdir().expect("a directory");
+        let sets = SetDirectory::in_state(state.path());
+        let new_set = IncompleteSet::new(&sets, "etcd", jiff::Timestamp::now()).expect("a set");
+        let seal = SetEncryption::for_identities(vec![generate_identity()], Vec::new());
+        let packer = SetPacker::new(&new_set, &seal);
+        let content = vec![7; 1 << 20];
+
+        let whole = FileName::made_of("whole");
+        packer.pack_large_file(&whole, &*content).expect("packed");
+        assert_eq!(
+            packer.lock().unpacked[&whole],
+            hex::encode(Sha256::digest(&content))
+        );
+
+        // A directory can be opened, but not read. The reader must not wait for the rest for ever.
+        let broken = content.chain(File::open(state.path()).expect("opened"));
+        assert!(
+            packer
+                .pack_large_file(&FileName::made_of("broken"), broken)
+                .is_err()
+        );
+    }
 }

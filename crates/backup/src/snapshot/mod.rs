@@ -2,7 +2,6 @@
 
 mod bbolt;
 mod check;
-mod growing_file;
 pub mod history;
 mod import;
 mod keyspace;

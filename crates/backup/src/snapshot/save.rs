@@ -2,11 +2,11 @@
 //! back.
 
 use super::check::{CheckedSnapshot, ChecksumPass};
-use super::growing_file::GrowingFile;
 use crate::SetDirectory;
 use crate::backup_set::{BackupSet, IncompleteSet};
 use crate::encryption::SetEncryption;
 use crate::error::BackupError;
+use crate::growing_file::GrowingFile;
 use crate::manifest::{HashKv, MemberComparison, MemberThen, SetManifest, SnapshotManifest};
 use crate::plain_data::PlainFile;
 use crate::progress::ProgressMeter;
@@ -210,7 +210,7 @@ pub(crate) async fn receive_snapshot(
         }
         let packer = packer.clone();
         let content = follow()?;
-        run_blocking(&path, move || packer.pack_file(&name, content)).await?
+        run_blocking(&path, move || packer.pack_large_file(&name, content)).await?
     };
 
     let receive = async {
