@@ -205,7 +205,7 @@ pub(super) fn groups(inventory: &Inventory) -> Value {
         .iter()
         .map(|group| {
             let hosts = inventory.group_hosts(group).unwrap_or_default();
-            let hosts = hosts.iter().map(|host| Value::name(host)).collect();
+            let hosts = hosts.iter().map(Value::from_shared_name).collect();
             (Key(Value::name(group)), Value::list(hosts))
         })
         .collect();

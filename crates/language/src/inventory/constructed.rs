@@ -119,7 +119,7 @@ pub fn apply(
         seen.beside_sources.push(files);
     }
     let mut apart = seen.clone();
-    if let Some(all) = apart.graph.groups.get_mut("all") {
+    if let Some(all) = apart.edit_graph().groups.get_mut("all") {
         all.vars.clear();
     }
     let hosts: Vec<_> = inventory.graph.hosts.keys().cloned().collect();
@@ -138,7 +138,7 @@ pub fn apply(
                 place: rules.place.clone(),
             };
             vars.insert(name.clone(), var.clone());
-            if let Some(host) = inventory.graph.hosts.get_mut(&host) {
+            if let Some(host) = inventory.edit_graph().hosts.get_mut(&host) {
                 host.vars.insert(name.clone(), var);
             }
         }
@@ -151,7 +151,7 @@ pub fn apply(
             };
             if wanted == Some(true) {
                 join(
-                    &mut inventory.graph,
+                    inventory.edit_graph(),
                     &safe_group_name(name),
                     &host,
                     &rules.place,
@@ -177,7 +177,7 @@ pub fn apply(
                     &keyed.separator
                 };
                 let group = safe_group_name(&format!("{}{separator}{bare}", keyed.prefix));
-                join(&mut inventory.graph, &group, &host, &rules.place);
+                join(inventory.edit_graph(), &group, &host, &rules.place);
                 if let Some(parent) = &keyed.parent {
                     let parent = rules.evaluate_lenient(&inventory.settings, &vars, |templar| {
                         templar.render(&Value::from_operator(
@@ -187,8 +187,10 @@ pub fn apply(
                     })?;
                     let parent =
                         safe_group_name(&parent.map(|parent| parent.to_text()).unwrap_or_default());
-                    inventory.graph.add_group(&parent);
-                    inventory.graph.add_child(&parent, &group, &rules.place)?;
+                    inventory.edit_graph().add_group(&parent);
+                    inventory
+                        .edit_graph()
+                        .add_child(&parent, &group, &rules.place)?;
                 }
             }
         }

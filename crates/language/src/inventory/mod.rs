@@ -61,14 +61,14 @@ pub struct HostSelection {
     pub warnings: Vec<String>,
 }
 
-/// Hosts, groups and their variables. Cloning copies the tables, values are shared; hold it in an `Arc`.
+/// Hosts, groups and their variables. Clones share hosts and groups until one of them is changed.
 #[derive(Clone, Default)]
 pub struct Inventory {
     /// What was suspicious but legal while the sources were read.
     pub warnings: Vec<Diagnostic>,
     /// There are sources, and none of them could be read.
     pub nothing_read: bool,
-    graph: InventoryGraph,
+    graph: Arc<InventoryGraph>,
     /// What it was read from.
     sources: Arc<[PathBuf]>,
     /// Directories beside the sources, in their order.
@@ -128,6 +128,10 @@ impl Inventory {
         Ok(inventory)
     }
 
+    fn edit_graph(&mut self) -> &mut InventoryGraph {
+        Arc::make_mut(&mut self.graph)
+    }
+
     fn derive_groups(&mut self) {
         for (group, sources) in self.settings.derived_groups {
             let known = self.graph.members(group).unwrap_or_default();
@@ -141,13 +145,13 @@ impl Inventory {
                 continue;
             }
 
-            self.graph.add_group(group);
+            self.edit_graph().add_group(group);
             for host in hosts {
                 if let Some(place) = self.host_place(&host).cloned() {
-                    self.graph.add_host(&host, group, &place);
+                    self.edit_graph().add_host(&host, group, &place);
                 }
             }
-            self.graph.reconcile();
+            self.edit_graph().reconcile();
         }
     }
 
@@ -171,7 +175,7 @@ impl Inventory {
         let mut read = 0;
         for source in sources.iter() {
             let mut reader = SourceReader::new(
-                &mut inventory.graph,
+                Arc::make_mut(&mut inventory.graph),
                 &mut inventory.warnings,
                 &inventory.settings,
             );
@@ -200,7 +204,7 @@ impl Inventory {
         }
         // As in Ansible, which leaves the pieces of broken sources as they lie when there is nothing else.
         if !inventory.nothing_read {
-            inventory.graph.reconcile();
+            inventory.edit_graph().reconcile();
         }
         inventory.warn_of_conflicts();
         Ok(inventory)
@@ -452,9 +456,9 @@ impl Inventory {
         let place = SourceLocation::file(Path::new("add_host"));
         let mut changed = !self.has_host(name);
         if changed {
-            self.graph.add_host(name, "all", &place);
+            self.edit_graph().add_host(name, "all", &place);
             // It is in no file.
-            if let Some(host) = self.graph.hosts.get_mut(name) {
+            if let Some(host) = self.edit_graph().hosts.get_mut(name) {
                 for variable in ["inventory_file", "inventory_dir"] {
                     let place = place.clone();
                     let value = Value::None;
@@ -463,7 +467,7 @@ impl Inventory {
                 }
             }
         }
-        if let Some(host) = self.graph.hosts.get_mut(name) {
+        if let Some(host) = Arc::make_mut(&mut self.graph).hosts.get_mut(name) {
             for (variable, value) in vars {
                 let place = place.clone();
                 let var = InventoryVar { value, place };
@@ -478,7 +482,7 @@ impl Inventory {
 
     /// Adds a group (`group_by`); nothing happens when it exists.
     pub fn add_group(&mut self, name: &str) -> Result<(), Diagnostic> {
-        self.graph.add_group(name);
+        self.edit_graph().add_group(name);
         self.reconcile_after_change()
     }
 
@@ -491,17 +495,17 @@ impl Inventory {
                 "host `{host}` isn't in the inventory"
             )));
         }
-        self.graph.add_group(group);
+        self.edit_graph().add_group(group);
         let known = |graph: &InventoryGraph| {
             let group = graph.groups.get(group);
             group.is_some_and(|group| group.hosts.contains(host))
         };
         let before = known(&self.graph);
         match place {
-            Some(place) => self.graph.add_host(host, group, &place),
+            Some(place) => self.edit_graph().add_host(host, group, &place),
             // The implicit localhost joins without being in the inventory.
             None => {
-                if let Some(group) = self.graph.groups.get_mut(group) {
+                if let Some(group) = self.edit_graph().groups.get_mut(group) {
                     group.hosts.insert(Arc::from(host));
                 }
             }
@@ -513,7 +517,7 @@ impl Inventory {
     /// Makes a host the last of a group that has it. The others keep their order.
     pub fn move_to_end(&mut self, group: &str, host: &str) {
         if let Some(mut hosts) = self.group_hosts(group)
-            && let Some(group) = self.graph.groups.get_mut(group)
+            && let Some(group) = self.edit_graph().groups.get_mut(group)
         {
             hosts.sort_by_key(|other| **other == *host);
             group.hosts = hosts.into_iter().collect();
@@ -522,15 +526,15 @@ impl Inventory {
 
     /// Makes a group the child of another one; both are made if need be.
     pub fn add_child(&mut self, parent: &str, child: &str) -> Result<(), Diagnostic> {
-        self.graph.add_group(parent);
-        self.graph.add_group(child);
+        self.edit_graph().add_group(parent);
+        self.edit_graph().add_group(child);
         let place = SourceLocation::file(Path::new("group_by"));
-        self.graph.add_child(parent, child, &place)?;
+        self.edit_graph().add_child(parent, child, &place)?;
         self.reconcile_after_change()
     }
 
     fn reconcile_after_change(&mut self) -> Result<(), Diagnostic> {
-        self.graph.reconcile();
+        self.edit_graph().reconcile();
         self.refresh()
     }
 

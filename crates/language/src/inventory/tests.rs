@@ -376,7 +376,7 @@ proptest! {
         let mut inventory = Inventory::default();
         let file: Arc<Path> = Arc::from(Path::new("hosts.ini"));
         let settings = InventorySettings::default();
-        let mut reader = SourceReader::new(&mut inventory.graph, &mut inventory.warnings, &settings);
+        let mut reader = SourceReader::new(Arc::make_mut(&mut inventory.graph), &mut inventory.warnings, &settings);
         let _result = ini::read(&mut reader, &text, &file);
     }
 

@@ -219,8 +219,13 @@ impl Value {
     /// The name of a host or a group. Names come from hosts too (`group_by`, `add_host`), so one counts as the operator's only if no
     /// template and no expression can be made of it.
     pub fn name(name: &str) -> Self {
+        Self::from_shared_name(&name.into())
+    }
+
+    /// Like [`Self::name`], without a copy of the text.
+    pub fn from_shared_name(name: &Arc<str>) -> Self {
         let plain = |c: char| c.is_alphanumeric() || matches!(c, '_' | '-' | '.' | ':' | '@');
-        Self::Str(OperatorText::new(name, name.chars().all(plain)))
+        Self::Str(OperatorText::new(Arc::clone(name), name.chars().all(plain)))
     }
 
     /// Text that came from elsewhere: data.
