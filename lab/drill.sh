@@ -1,11 +1,11 @@
-# The machines of `kopsrun backup drill --full`: two empty ones, which reach nothing but each other. They exist until standard input
+# The machines of `kopsrun backup drill --depth cluster`: two empty ones, which reach nothing but each other. They exist until standard input
 # ends, so they go with the kopsrun that asked for them, also when it is killed.
 
 DRILL_LABS=full-drill-
 
 # drill PLANE WORKER: the names of the two hosts in the inventory. Prints the directory that has the inventory.
 drill_machines() {
-  [ $# = 2 ] && [[ $LAB == "$DRILL_LABS"* ]] || die "only for kopsrun backup drill --full"
+  [ $# = 2 ] && [[ $LAB == "$DRILL_LABS"* ]] || die "only for kopsrun backup drill --depth cluster"
   local host
   remove_abandoned_drills
   trap 'exit 1' HUP INT TERM PIPE

@@ -24,7 +24,7 @@ lay_out() {
   done
   mkdir -p "$root/usr/bin" "$root/usr/share/man/man1" "$root/usr/share/doc/kopsrun"
   ln -s ../lib/kopsrun/kopsrun "$root/usr/bin/kopsrun"
-  HOME=$root/.. "$native" util man --to "$root/usr/share/man/man1"
+  HOME=$root/.. "$native" util man --output-dir "$root/usr/share/man/man1"
   gzip -9n "$root"/usr/share/man/man1/*.1
   for pair in bash:bash-completion/completions/kopsrun zsh:zsh/vendor-completions/_kopsrun fish:fish/vendor_completions.d/kopsrun.fish; do
     HOME=$root/.. "$native" util completions "${pair%:*}" | install -D -m 644 /dev/stdin "$root/usr/share/${pair#*:}"

@@ -1,5 +1,5 @@
 # This chart only reports, and has no right to change a node. For one that acts, write your settings, then:
-#   kopsrun heal manifests -c heal.yml --image IMAGE --chart DIR
+#   kopsrun heal manifests --config heal.yml --image IMAGE --chart DIR
 heal:
   mode: plan
   listen: 0.0.0.0:9427

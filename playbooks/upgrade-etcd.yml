@@ -11,7 +11,7 @@
 #   kopsrun           write the new settings; the kubelet then restarts a static pod
 #   tag install       for a service: put the binaries in place, and restart it
 #   kopsrun           wait until the member is healthy, and compare the data
-# If a member does not become healthy, or with --back:
+# If a member does not become healthy, or with --rollback:
 #   tag back          put the kept settings back; the tag install follows with the kept binaries
 # At the end kopsrun deletes what was kept.
 #

@@ -135,7 +135,7 @@ patch_worker() {
 lose_machine() {
   settle
   lab in "$KOPSRUN" backup create -i inventory.yml
-  lab in "$KOPSRUN" backup drill --etcd-only -i inventory.yml
+  lab in "$KOPSRUN" backup drill --depth=etcd -i inventory.yml
   on node1 'pkill -STOP -x etcd; tar -c /etc/{kubernetes,containerd,apt/keyrings,apt/sources.list.d,apt/apt.conf.d,sysctl.d} /var/lib/etcd \
     /var/lib/kubelet/{config.yaml,kubeadm-flags.env,pki}' >own.tar 2>/dev/null
   lab replace node1

@@ -1,4 +1,4 @@
-# Prometheus alerts for the /metrics of `kopsrun serve`. The thresholds assume nightly backups and one-year certificates: adjust them.
+# Prometheus alerts for the /metrics of `kopsrun serve`. Load backup-alerts.yml too. The thresholds assume one-year certificates: adjust them.
 groups:
 - name: kopsrun
   rules:
@@ -44,24 +44,6 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: 'a certificate on {{ $labels.node }} expires within two weeks: kopsrun certs renew'
-  - alert: BackupIsOld
-    # With several daemons, only the leader takes backups.
-    expr: >-
-      time() - max by (job) (kopsrun_backup_taken_timestamp_seconds) > 26 * 3600
-      or max by (job) (kopsrun_seen_timestamp_seconds) unless on(job) kopsrun_backup_taken_timestamp_seconds
-    labels: {severity: critical}
-    annotations:
-      summary: no backup was taken in the last 26 hours
-  - alert: BackupIsNotProven
-    expr: time() - max by (job) (kopsrun_backup_verified_timestamp_seconds) > 8 * 86400
-    labels: {severity: warning}
-    annotations:
-      summary: 'no backup from the last 8 days is verified: kopsrun backup drill'
-  - alert: ScheduleFails
-    expr: kopsrun_schedule_failures > 1
-    labels: {severity: warning}
-    annotations:
-      summary: 'schedule {{ $labels.schedule }} has failed {{ $value }} times in a row'
   - alert: OperationWaits
     expr: kopsrun_runs_waiting > 0
     for: 15m

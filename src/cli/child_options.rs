@@ -1,6 +1,7 @@
 //! The options that a scheduled job, `serve` and `heal` pass to the kopsrun processes they start.
-//! No option that was accepted may be dropped.
+//! A child gets each of them that its command has.
 
+use super::command_line::{find_command, find_option};
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
 use super::shared_args::{BecomeArgs, ConnectionArgs, HostArgs};
@@ -10,14 +11,20 @@ use std::path::{Path, PathBuf};
 
 /// The options for child processes. Each option is a single argument: `--name=value`.
 pub(crate) struct ChildOptions {
-    pub for_operations: Vec<String>,
-    /// The options without those for backups and Kubernetes, which `play`, `exec` and `facts` don't
-    /// accept.
-    #[cfg_attr(
-        not(feature = "daemons"),
-        expect(dead_code, reason = "only the daemons start plays")
-    )]
-    pub for_plays: Vec<String>,
+    pub(super) words: Vec<String>,
+}
+
+impl ChildOptions {
+    /// Returns the options that the command at the beginning of `line` accepts.
+    pub(crate) fn select(&self, line: &[impl AsRef<str>]) -> Vec<String> {
+        let grammar = super::grammar();
+        let command = find_command(&grammar, line);
+        let is_accepted = |word: &&String| {
+            let name = word.split('=').next().unwrap_or_default();
+            find_option(command, name.trim_start_matches('-')).is_some()
+        };
+        self.words.iter().filter(is_accepted).cloned().collect()
+    }
 }
 
 /// A builder for the options of a command line.

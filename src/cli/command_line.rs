@@ -1,7 +1,7 @@
 //! Normalizes the command line for parsing and for run records. Options may precede the command.
 
 use super::ansible_argv;
-use clap::Command;
+use clap::{Arg, Command};
 use std::ffi::OsString;
 
 /// Returns the arguments in the order and spelling that the parser expects: the program, the
@@ -15,6 +15,13 @@ pub(crate) fn normalize(
     ansible_argv::translate_program(&mut words);
     let mut words = move_options_back(grammar, words);
     ansible_argv::translate_options(&mut words, is_ansible);
+
+    // kubectl's spellings of a preview. The words after `--` belong to another program.
+    for word in words.iter_mut().take_while(|word| *word != "--") {
+        if word == "--dry-run=client" || word == "--dry-run=server" {
+            *word = "--dry-run".into();
+        }
+    }
     words
 }
 
@@ -48,8 +55,7 @@ fn move_options_back(grammar: &Command, words: Vec<OsString>) -> Vec<OsString> {
         target.extend(words.by_ref().take(count));
     }
 
-    let mut options = command.get_arguments();
-    if options.any(|option| option.get_long() == Some("inventory")) {
+    if find_option(command, "inventory").is_some() {
         line.extend(inventory);
     }
     line.into_iter().chain(output).chain(words).collect()
@@ -57,6 +63,24 @@ fn move_options_back(grammar: &Command, words: Vec<OsString>) -> Vec<OsString> {
 
 fn starts_with_any(word: &str, prefixes: &[&str]) -> bool {
     prefixes.iter().any(|prefix| word.starts_with(prefix))
+}
+
+/// Returns the command that the first of `words` name. They don't include the program.
+pub(super) fn find_command<'a>(grammar: &'a Command, words: &[impl AsRef<str>]) -> &'a Command {
+    let mut command = grammar;
+    for word in words {
+        let Some(subcommand) = command.find_subcommand(word.as_ref()) else {
+            break;
+        };
+        command = subcommand;
+    }
+    command
+}
+
+/// Returns the option with this long name, or `None` if the command lacks or refuses it.
+pub(super) fn find_option<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
+    let mut options = command.get_arguments();
+    options.find(|option| option.get_long() == Some(name) && !option.is_hide_set())
 }
 
 /// Returns the arguments for a run record: all that follows the first word of the command in a
@@ -80,7 +104,7 @@ mod tests {
             ("kopsrun -i a -v etcd -ib status", "etcd status -i a -ib -v"),
             ("kopsrun -i play play x", "play -i play x"),
             ("kopsrun -i a -o json runs", "runs -o json"),
-            ("kopsrun serve -i a -c b", "serve -i a -c b"),
+            ("kopsrun patch --dry-run=client", "patch --dry-run"),
             ("kopsrun -i a exec b -- ls -o", "exec -i a b -- ls -o"),
             ("/bin/ansible-playbook -C site.yml", "play -C site.yml"),
             ("kopsrun ansible-playbook site.yml", "play site.yml"),

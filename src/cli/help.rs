@@ -21,22 +21,37 @@ const GROUPS: [(&str, &str); 7] = [
 
 /// The headings of options that many commands share, each with the commands whose `-h` still shows
 /// those options.
-const SHARED_HEADINGS: [(&str, &[&str]); 7] = [
+const SHARED_HEADINGS: [(&str, &[&str]); 10] = [
+    ("Drain", &["node"]),
+    ("Gates and hooks", &[]),
+    ("Pace", &[]),
     ("Connection", &[]),
     ("Privilege escalation", &[]),
     ("Sharding", &[]),
     ("Step files", &[]),
     ("Output and records", &[]),
     ("Vault", &["vault"]),
-    ("Backup sets", &["backup", "restore", "rebuild"]),
+    ("Backup sets", &["rebuild"]),
+];
+
+/// Options under a shared heading that the `-h` of some commands shows, because their main job needs
+/// them.
+const PROMOTED_OPTIONS: [(&str, &[&str]); 2] = [
+    (
+        "accept-new-host-key",
+        &["replace-node", "add-node", "recover"],
+    ),
+    ("store", &["backup", "restore"]),
 ];
 
 const EXAMPLES_IN_SHORT_HELP: usize = 3;
+/// The width of an example. clap would break a longer line without a backslash.
+const EXAMPLE_COLUMNS: usize = 78;
 
 pub(super) fn arrange(root: Command) -> Command {
     let template = format!(
         "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n{}\n{header}Options:{header:#}\n{{options}}{{after-help}}",
-        list_commands(&root),
+        format_groups(&root),
         header = root.get_styles().get_header(),
     );
     root.help_template(template).mut_subcommands(|command| {
@@ -46,7 +61,7 @@ pub(super) fn arrange(root: Command) -> Command {
 }
 
 /// Lists the commands under their group headings. clap supports only one heading for subcommands.
-fn list_commands(root: &Command) -> String {
+fn format_groups(root: &Command) -> String {
     let header = root.get_styles().get_header();
     let literal = root.get_styles().get_literal();
 
@@ -73,9 +88,9 @@ fn list_commands(root: &Command) -> String {
 fn shorten(command: Command, verb: &str, parent: &str) -> Command {
     let path = format!("{parent} {}", command.get_name());
     let text = command.get_after_help().map(ToString::to_string);
-    let examples = first_examples(text.as_deref().unwrap_or_default());
+    let examples = wrap_examples(&first_examples(text.as_deref().unwrap_or_default()));
     let command = match text {
-        Some(text) => command.after_long_help(text),
+        Some(text) => command.after_long_help(wrap_examples(&text).trim_end().to_owned()),
         // Without a long text, clap would show the short text in `--help` too.
         None => command.after_long_help(""),
     };
@@ -85,12 +100,45 @@ fn shorten(command: Command, verb: &str, parent: &str) -> Command {
         .mut_args(|option| {
             let mut shared = SHARED_HEADINGS.iter();
             let shared = shared.find(|(heading, _)| option.get_help_heading() == Some(*heading));
+            let is_promoted = PROMOTED_OPTIONS
+                .iter()
+                .any(|(name, verbs)| option.get_long() == Some(*name) && verbs.contains(&verb));
             match shared {
+                _ if is_promoted => option.help_heading(None),
                 Some((_, verbs)) if !verbs.contains(&verb) => option.hide_short_help(true),
                 _ => option,
             }
         })
         .mut_subcommands(|subcommand| shorten(subcommand, verb, &path))
+}
+
+/// Breaks the long commands in `text` so that a shell still reads each as one. The comment of such
+/// a command moves to the line above it.
+fn wrap_examples(text: &str) -> String {
+    let mut lines = Vec::new();
+    for line in text.lines() {
+        if !line.starts_with("  kopsrun ") || line.chars().count() <= EXAMPLE_COLUMNS {
+            lines.push(line.to_owned());
+            continue;
+        }
+
+        let (command, comment) = line.split_once("  # ").unwrap_or((line, ""));
+        if !comment.is_empty() {
+            lines.push(format!("  # {comment}"));
+        }
+        // A line ends only before an option, so that values stay beside their names.
+        let mut parts = command.trim_end().split(" -");
+        let mut current = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            if current.len() + " -".len() + part.len() + " \\".len() > EXAMPLE_COLUMNS {
+                lines.push(format!("{current} \\"));
+                "   ".clone_into(&mut current);
+            }
+            current.extend([" -", part]);
+        }
+        lines.push(current);
+    }
+    lines.iter().flat_map(|line| [line, "\n"]).collect()
 }
 
 fn first_examples(text: &str) -> String {
@@ -114,25 +162,7 @@ fn first_examples(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// Returns each visible command below the root, with its full name.
-    fn all_commands() -> Vec<(String, Command)> {
-        let mut root = crate::cli::grammar().term_width(100);
-        root.build();
-        let mut all = Vec::new();
-        let mut rest = vec![root];
-        while let Some(parent) = rest.pop() {
-            let commands = parent.get_subcommands();
-            for command in
-                commands.filter(|command| !command.is_hide_set() && command.get_name() != "help")
-            {
-                let name = command.get_bin_name().unwrap_or_default();
-                all.push((name.to_owned(), command.clone()));
-                rest.push(command.clone());
-            }
-        }
-        all
-    }
+    use crate::cli::grammar::tests::list_commands;
 
     #[test]
     fn each_command_is_in_one_group() {
@@ -155,7 +185,7 @@ mod tests {
             Transfer Trust Upgrade Verify Write Cancel Change Manage Watch";
 
         let mut wrong = Vec::new();
-        for (name, command) in all_commands() {
+        for (name, command) in list_commands() {
             let summary = command
                 .get_about()
                 .map(ToString::to_string)
@@ -174,22 +204,36 @@ mod tests {
     }
 
     #[test]
-    fn short_help_has_own_options_and_a_few_examples() {
+    fn short_help_fits_a_screen_and_has_a_few_examples() {
         let mut wrong = Vec::new();
-        for (name, mut command) in all_commands() {
+        for (name, mut command) in list_commands() {
             let help = command.render_help().to_string();
             let examples = help.lines().filter(|line| line.starts_with("  kopsrun "));
             let has_examples = help.contains("Example") || command.has_subcommands();
-            if !has_examples || examples.count() > 3 || help.contains("--ssh-common-args <") {
-                wrong.push(name);
+            let lines = help.lines().count();
+            if !has_examples || examples.count() > 3 || lines > 40 {
+                wrong.push(format!("{name}: {lines} lines"));
             }
         }
         assert!(wrong.is_empty(), "{wrong:#?}");
     }
 
     #[test]
+    fn examples_can_be_pasted_from_a_narrow_terminal() {
+        let mut wrong = Vec::new();
+        for (name, command) in list_commands() {
+            let help = command.get_after_long_help().map(ToString::to_string);
+            let help = help.unwrap_or_default();
+            let examples = help.lines().filter(|line| line.starts_with("  "));
+            let long = examples.filter(|line| line.chars().count() > EXAMPLE_COLUMNS);
+            wrong.extend(long.map(|line| format!("{name}: {line}")));
+        }
+        assert!(wrong.is_empty(), "{wrong:#?}");
+    }
+
+    #[test]
     fn options_stand_below_their_heading() {
-        for (name, command) in all_commands() {
+        for (name, command) in list_commands() {
             for option in command.get_arguments() {
                 let heading = match option.get_long() {
                     Some("inventory" | "limit" | "check" | "yes" | "plan") => None,

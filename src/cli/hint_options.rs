@@ -4,6 +4,7 @@
 //! pasted command has the same terminal, directory and environment. So it keeps prompts and
 //! relative paths, and needs nothing that came from a variable.
 
+use super::command_line::{find_command, find_option};
 use super::context::CommandContext;
 use super::operation_args::OperationArgs;
 use super::run_record;
@@ -87,13 +88,7 @@ impl HintOptions {
         if arguments.iter().any(|word| word == "--help") {
             return Vec::new();
         }
-        let mut command = &self.grammar;
-        for word in arguments {
-            let Some(subcommand) = command.find_subcommand(word) else {
-                break;
-            };
-            command = subcommand;
-        }
+        let command = find_command(&self.grammar, arguments);
 
         // `resume` takes these from the run record, but not the login. The record of a run that
         // began on another controller has no inventory.
@@ -124,11 +119,6 @@ impl HintOptions {
         }
         words
     }
-}
-
-fn find_option<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
-    let mut options = command.get_arguments();
-    options.find(|option| option.get_long() == Some(name))
 }
 
 /// Returns each use of `option` on the command line, except those with a secret in their value.
@@ -180,6 +170,7 @@ mod tests {
         let typed = "kopsrun -i a certs renew --runs-dir r -bu ops -l n1 --steps s --accept-new-host-key n1";
         for (suggested, expected) in [
             ("doctor", "-i a -b -u ops --runs-dir r --steps s"),
+            ("etcd status", "-i a -b -u ops --runs-dir r"),
             ("exec n1 -b -m ping", "-i a -u ops --runs-dir r"),
             ("runs show 4f2a", "--runs-dir r"),
             ("resume ours", "-b -u ops --runs-dir r"),

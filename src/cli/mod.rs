@@ -19,6 +19,8 @@ pub(crate) mod encryption_args;
 pub(crate) mod etcd_fact_cache;
 pub(crate) mod extra_vars;
 pub(crate) mod failure;
+mod grammar;
+mod guesses;
 mod help;
 mod hint_options;
 mod installed_ansible;
@@ -45,9 +47,11 @@ pub(crate) mod self_exec;
 pub(crate) mod set_objects;
 pub(crate) mod shard_args;
 pub(crate) mod shared_args;
+pub(crate) mod skip_check;
 pub(crate) mod slow_hosts;
 pub(crate) mod span_log;
 pub(crate) mod stderr_progress;
+pub(crate) mod values;
 pub(crate) mod vault_secrets;
 pub(crate) mod warnings;
 
@@ -85,12 +89,7 @@ pub(crate) struct Cli {
 
 /// Returns the definition of the command line: all commands with their options.
 pub(crate) fn grammar() -> clap::Command {
-    let cli =
-        Cli::command().mut_subcommands(|command| shared_args::refuse_unused_limit(command, ""));
-    help::arrange(cli.mut_subcommands(|command| match command.get_name() {
-        "heal" | "serve" => shared_args::settings_by_c(command),
-        _ => command,
-    }))
+    help::arrange(Cli::command().mut_subcommands(|command| grammar::apply_rules(command, "")))
 }
 
 /// A valid command line.
@@ -113,8 +112,13 @@ impl ParsedLine {
 
 fn parse(words: impl IntoIterator<Item = OsString>) -> Result<ParsedLine, clap::Error> {
     let mut grammar = grammar();
-    let words = command_line::normalize(&grammar, words);
-    let matches = grammar.try_get_matches_from_mut(&words)?;
+    let typed: Vec<OsString> = words.into_iter().collect();
+    let words = command_line::normalize(&grammar, typed.iter().cloned());
+    let matches = grammar.try_get_matches_from_mut(&words);
+    let matches = matches.map_err(|mut error| {
+        guesses::add_tip(&grammar, &typed, &words, &mut error);
+        error
+    })?;
     Ok(ParsedLine {
         cli: Cli::from_arg_matches(&matches)?,
         arguments: command_line::record_arguments(&words),

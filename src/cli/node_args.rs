@@ -1,6 +1,9 @@
 //! Arguments that node operations share: the backup that they require, and the operator's hooks.
 
 use super::context::CommandContext;
+use super::failure::{CliFailure, ExitKind};
+use super::skip_check::{SafetyCheck, SkippedChecks};
+use super::values::{parse_plain_seconds, parse_seconds, parse_time};
 use crate::step_engine::hooks::HookFiles;
 use crate::steps::drain::DrainSettings;
 use crate::steps::readiness;
@@ -11,39 +14,44 @@ use std::time::Duration;
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct BackupAgeArgs {
-    /// Maximum age of the newest verified backup
-    #[arg(help_heading = "Safety checks and hooks", long = "backup-age", value_name = "TIME", default_value = "24h", value_parser = duration)]
-    backup_age: Duration,
-    /// Do not require a verified backup
-    #[arg(
-        help_heading = "Safety checks and hooks",
-        long = "without-backup",
-        conflicts_with = "backup_age"
-    )]
-    without_backup: bool,
+    /// Maximum age of the newest verified backup [default: 24h]
+    #[arg(help_heading = "Gates and hooks", long, value_name = "TIME", value_parser = parse_time)]
+    backup_age: Option<Duration>,
 }
+
+const USUAL_BACKUP_AGE: Duration = Duration::from_hours(24);
 
 impl BackupAgeArgs {
     /// Returns the maximum age of the required backup, or `None` if no backup is required.
-    pub(crate) fn age_limit(&self) -> Option<Duration> {
-        (!self.without_backup).then_some(self.backup_age)
+    pub(crate) fn age_limit(
+        &self,
+        skipped: &SkippedChecks,
+    ) -> Result<Option<Duration>, CliFailure> {
+        match (skipped.contains(SafetyCheck::Backup), self.backup_age) {
+            (false, age) => Ok(Some(age.unwrap_or(USUAL_BACKUP_AGE))),
+            (true, None) => Ok(None),
+            (true, Some(_)) => Err(CliFailure::new(
+                ExitKind::Usage,
+                "--backup-age has no effect with --skip-check=backup",
+            )),
+        }
     }
 }
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SafetyArgs {
     #[command(flatten)]
-    backup: BackupAgeArgs,
+    pub backup: BackupAgeArgs,
     /// Ansible task file to run on each node before it is changed
     #[arg(
-        help_heading = "Safety checks and hooks",
+        help_heading = "Gates and hooks",
         long = "before-node",
         value_name = "FILE"
     )]
     before: Option<PathBuf>,
     /// Ansible task file to run on each node before it is uncordoned
     #[arg(
-        help_heading = "Safety checks and hooks",
+        help_heading = "Gates and hooks",
         long = "after-node",
         value_name = "FILE"
     )]
@@ -59,16 +67,11 @@ pub(crate) struct DrainFlags {
     /// Also evict unmanaged pods (they will not be recreated)
     #[arg(help_heading = "Drain", long)]
     force: bool,
-    /// Also evict pods that can't start again elsewhere (they stay Pending)
-    ///
-    /// An upgrade or a patch then doesn't wait for workloads between nodes.
-    #[arg(help_heading = "Drain", long)]
-    allow_downtime: bool,
     /// Override the termination grace period of each pod
-    #[arg(help_heading = "Drain", long = "grace-period", value_name = "SECONDS")]
+    #[arg(help_heading = "Drain", long = "grace-period", value_name = "TIME", value_parser = parse_plain_seconds::<u32>)]
     grace: Option<u32>,
     /// Give up the drain after this time and uncordon the node
-    #[arg(help_heading = "Drain", long = "drain-timeout", value_name = "SECONDS", default_value_t = DrainSettings::default().timeout)]
+    #[arg(help_heading = "Drain", long = "drain-timeout", value_name = "TIME", default_value = "10m", value_parser = parse_seconds)]
     drain_timeout: u64,
     /// Evict only pods that match this label selector
     #[arg(
@@ -82,33 +85,38 @@ pub(crate) struct DrainFlags {
     /// Prometheus server to check before each node
     ///
     /// No node is taken out of service while --gate-query returns a result.
-    #[arg(help_heading = "Drain", long, value_name = "URL")]
+    #[arg(help_heading = "Gates and hooks", long, value_name = "URL")]
     gate: Option<String>,
     /// PromQL query for --gate
-    #[arg(help_heading = "Drain", long, value_name = "PROMQL", requires = "gate", default_value = CRITICAL_ALERTS)]
+    #[arg(help_heading = "Gates and hooks", long, value_name = "PROMQL", requires = "gate", default_value = CRITICAL_ALERTS)]
     gate_query: String,
-    /// Continue even if other tools or people are working on the nodes
-    ///
-    /// This applies to kured, system-upgrade-controller, Cluster API, and nodes that someone else has cordoned.
-    #[arg(
-        help_heading = "Drain",
-        long = "despite-others",
-        alias = "despite-cordoned"
-    )]
-    pub despite_others: bool,
 }
 
 impl DrainFlags {
-    pub(crate) fn settings(&self) -> DrainSettings {
+    pub(crate) fn settings(&self, skipped: &SkippedChecks) -> DrainSettings {
         DrainSettings {
             emptydir: self.emptydir,
             unmanaged: self.force,
             grace: self.grace,
             timeout: self.drain_timeout,
             selector: self.selector.clone(),
-            allow_downtime: self.allow_downtime,
+            allow_downtime: skipped.contains(SafetyCheck::Downtime),
             gate: self.gate.clone().map(|url| (url, self.gate_query.clone())),
         }
+    }
+}
+
+/// Returns true if `fenced`, the value of `--fenced`, confirms that `node` is powered off.
+///
+/// # Errors
+/// It names another node. The operator may have powered off the wrong machine.
+pub(crate) fn is_fenced(fenced: Option<&str>, node: &str) -> Result<bool, CliFailure> {
+    match fenced {
+        Some(other) if other != node => Err(CliFailure::new(
+            ExitKind::Usage,
+            format!("--fenced names {other}, but the machine of {node} must be powered off"),
+        )),
+        _ => Ok(fenced.is_some()),
     }
 }
 
@@ -116,7 +124,7 @@ impl DrainFlags {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ReadyTimeoutArg {
     /// How long to wait for a node to become Ready and pass its checks
-    #[arg(long = "ready-timeout", value_name = "TIME", default_value = "10m", value_parser = duration)]
+    #[arg(help_heading = "Pace", long = "ready-timeout", value_name = "TIME", default_value = "10m", value_parser = parse_time)]
     ready_timeout: Duration,
 }
 
@@ -127,11 +135,6 @@ impl ReadyTimeoutArg {
 }
 
 impl SafetyArgs {
-    /// Returns the maximum age of the required backup, or `None` if no backup is required.
-    pub(crate) fn backup_age(&self) -> Option<Duration> {
-        self.backup.age_limit()
-    }
-
     pub(crate) fn hooks(&self, context: &CommandContext) -> HookFiles {
         let file = |file: &PathBuf| context.absolute_path(file);
         HookFiles {
@@ -142,29 +145,12 @@ impl SafetyArgs {
     }
 }
 
-/// Parses a duration such as `90s`, `2h` or `1h 30m`. A number without a unit means seconds.
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    if let Ok(seconds) = text.parse() {
-        return Ok(Duration::from_secs(seconds));
-    }
-    let read: Option<jiff::SignedDuration> = text.parse().ok();
-    read.and_then(|read| Duration::try_from(read).ok())
-        .ok_or_else(|| "expected a duration such as 30s, 10m or 2h".to_owned())
-}
-
 #[cfg(test)]
 mod tests {
-    use super::duration;
+    use super::*;
 
     #[test]
-    fn times_are_read() {
-        let seconds = |text: &str| duration(text).map(|time| time.as_secs());
-        assert_eq!(seconds("0"), Ok(0));
-        assert_eq!(seconds("90s"), Ok(90));
-        assert_eq!(seconds("2h"), Ok(7200));
-        assert_eq!(seconds("1h 30m"), Ok(5400));
-        for wrong in ["", "x", "-1s"] {
-            assert!(duration(wrong).is_err(), "{wrong}");
-        }
+    fn the_default_drain_timeout_is_that_of_the_operations() {
+        assert_eq!(parse_seconds("10m"), Ok(DrainSettings::default().timeout));
     }
 }

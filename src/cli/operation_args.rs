@@ -130,8 +130,7 @@ impl OperationArgs {
         login.add_connection(connection)?;
         login.add_escalation(escalation)?;
         Ok(ChildOptions {
-            for_operations: [login.words.clone(), own.words].concat(),
-            for_plays: login.words,
+            words: [login.words, own.words].concat(),
         })
     }
 

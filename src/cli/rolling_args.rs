@@ -3,9 +3,11 @@
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::node_args::DrainFlags;
-use crate::cli::node_args::{ReadyTimeoutArg, SafetyArgs, duration};
+use crate::cli::node_args::{ReadyTimeoutArg, SafetyArgs};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::plan_args::PlanArgs;
+use crate::cli::skip_check::{SafetyCheck, SkippedChecks};
+use crate::cli::values::parse_time;
 use crate::facts::node::disruption_budget::{BudgetShare, DisruptionLimit};
 use crate::language::inventory::UnknownNamePolicy;
 use crate::step_engine::RunMode;
@@ -25,22 +27,24 @@ pub(crate) struct RollingArgs {
     /// How many worker nodes may be unavailable at once in one zone
     ///
     /// The zone is the node label topology.kubernetes.io/zone.
-    #[arg(long = "max-per-zone", value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(help_heading = "Pace", long = "max-per-zone", value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     max_per_zone: Option<u16>,
     /// How long to watch a finished node before starting the next one
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
+    #[arg(help_heading = "Pace", long, value_name = "TIME", default_value = "10s", value_parser = parse_time)]
     soak: Duration,
     /// How long to wait between nodes
-    #[arg(long, value_name = "TIME", default_value = "0s", value_parser = duration)]
+    #[arg(help_heading = "Pace", long, value_name = "TIME", default_value = "0s", value_parser = parse_time)]
     pause: Duration,
     /// Start work on a node only during this maintenance window
     ///
     /// Example: 'sat-sun 01:00-05:00 Europe/Berlin'.
-    #[arg(long, value_name = "HOURS")]
+    #[arg(help_heading = "Pace", long, value_name = "HOURS")]
     window: Option<WeeklyHours>,
     /// Ask for confirmation before each node
-    #[arg(long = "confirm-each")]
+    #[arg(help_heading = "Pace", long = "confirm-each")]
     confirm_each: bool,
+    #[command(flatten)]
+    pub(crate) skipped: SkippedChecks,
     #[command(flatten)]
     ready_timeout: ReadyTimeoutArg,
     #[command(flatten)]
@@ -73,19 +77,18 @@ impl RollingArgs {
         Ok(RollingOptions {
             hosts: chosen.hosts.iter().map(ToString::to_string).collect(),
             window: self.window.clone(),
-            drain: self.draining.settings(),
+            drain: self.draining.settings(&self.skipped),
             budget: DisruptionLimit {
                 total: self.max_unavailable,
                 zone: self.max_per_zone.map(usize::from),
             },
             hooks: self.safety.hooks(context),
-            backup_age: self.safety.backup_age(),
+            backup_age: self.safety.backup.age_limit(&self.skipped)?,
             soak: self.soak,
             pause: self.pause,
             ready_timeout: self.ready_timeout.limit(),
             confirm_each: self.confirm_each,
-            // True to continue although kured or another operator has cordoned nodes.
-            despite_others: self.draining.despite_others,
+            despite_others: self.skipped.contains(SafetyCheck::OtherOperators),
         })
     }
 }

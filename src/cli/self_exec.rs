@@ -25,18 +25,13 @@ pub(crate) fn commands(
     let runs = super::run_record::root(&operation.records, context);
 
     Ok(Arc::new(move |words: &[String]| {
-        let shared = match words.first().map(String::as_str) {
-            Some("play" | "exec" | "facts") => &shared.for_plays,
-            _ => &shared.for_operations,
-        };
-
         let mut command = Command::new(&program);
         // The arguments after `--` belong to the command that `exec` runs.
         let end = words.iter().position(|word| word == "--");
         let (options, rest) = words.split_at(end.unwrap_or(words.len()));
         command
             .args(options)
-            .args(shared)
+            .args(shared.select(words))
             .args(rest)
             .env("KOPSRUN_RUNS", &runs)
             .env_remove("KOPSRUN_OUTPUT")

@@ -58,7 +58,7 @@ pub(crate) fn print_manifests(
             )
             .hint(suggest_command(
                 "to print any single object",
-                "kopsrun backup cat SET KEY",
+                "kopsrun backup show SET KEY",
             )));
         }
         (OutputFormat::Json, [only]) if selection.is_exact => context.print_json(only)?,

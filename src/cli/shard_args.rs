@@ -34,11 +34,12 @@ pub(crate) struct ShardArgs {
     #[arg(
         help_heading = "Sharding",
         long = "shard-wait",
-        value_name = "SECONDS",
-        default_value_t = 300,
+        value_name = "TIME",
+        default_value = "5m",
+        value_parser = super::values::parse_time,
         requires = "shard"
     )]
-    shard_wait: u64,
+    shard_wait: Duration,
 }
 
 /// Parses a shard such as `0/3` into its index and the number of shards.
@@ -71,7 +72,7 @@ impl ShardArgs {
         let mut holder = LockHolder::from_run(record.meta());
         holder.run = derive_run_name(request, count)?;
         let endpoint = etcd_endpoint(self.shard_etcd.clone(), context)?;
-        let wait_limit = Duration::from_secs(self.shard_wait);
+        let wait_limit = self.shard_wait;
         Ok(Some(ShardOptions {
             index,
             count,

@@ -73,15 +73,16 @@ pub(crate) enum ColorWhen {
 /// Which hosts there are, and which of them are meant.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct HostArgs {
-    /// Inventory: a YAML, INI or TOML file, a directory, or "host1,host2,"
+    /// Inventory file or directory
     ///
-    /// Can be repeated.
+    /// A YAML, INI or TOML file, a directory, or "host1,host2,". Can be repeated.
     #[arg(
         short,
         long = "inventory",
         alias = "inventory-file",
         value_name = "PATH",
         env = "KOPSRUN_INVENTORY",
+        hide_env_values = true,
         value_delimiter = None
     )]
     pub inventory: Vec<PathBuf>,
@@ -148,12 +149,13 @@ pub(crate) struct ConnectionArgs {
         value_name = "KIND"
     )]
     pub connection: Option<String>,
-    /// Connection timeout [default: 10]
+    /// How long to wait for an SSH connection [default: 10s]
     #[arg(
         help_heading = "Connection",
         short = 'T',
         long = "timeout",
-        value_name = "SECONDS"
+        value_name = "TIME",
+        value_parser = super::values::parse_plain_seconds::<u64>
     )]
     pub timeout: Option<u64>,
     /// Ask for the SSH password
@@ -251,64 +253,4 @@ pub(crate) struct RecordArgs {
         env = "KOPSRUN_RUNS"
     )]
     pub runs_dir: Option<PathBuf>,
-}
-
-/// Makes `-c` select the settings file, as in other daemons, instead of the connection type, as in
-/// Ansible.
-pub(crate) fn settings_by_c(command: clap::Command) -> clap::Command {
-    let verbs: Vec<String> = command
-        .get_subcommands()
-        .map(|verb| verb.get_name().to_owned())
-        .collect();
-    let command = add_short_flags(command);
-    verbs.into_iter().fold(command, |command, verb| {
-        command.mut_subcommand(verb, add_short_flags)
-    })
-}
-
-fn add_short_flags(command: clap::Command) -> clap::Command {
-    let has = |id: &str| command.get_arguments().any(|arg| arg.get_id() == id);
-    match (has("config"), has("connection")) {
-        (true, true) => command
-            .mut_arg("connection", |arg| arg.short(None))
-            .mut_arg("config", |arg| arg.short('c')),
-        _ => command,
-    }
-}
-
-/// The commands that read `--limit`.
-const LIMITED: [&str; 13] = [
-    "apply",
-    "play",
-    "util shadow replay",
-    "exec",
-    "inventory",
-    "facts",
-    "upgrade",
-    "patch",
-    "backup create",
-    "backup certs",
-    "certs list",
-    "certs renew",
-    "certs diff",
-];
-
-/// Makes every command that is not in [`LIMITED`] refuse `--limit`. They have the option only
-/// because they share [`HostArgs`], and ignoring it would change more hosts than were named.
-pub(crate) fn refuse_unused_limit(command: clap::Command, parent: &str) -> clap::Command {
-    let path = format!("{parent} {}", command.get_name());
-    if LIMITED.contains(&path.trim_start()) {
-        return command;
-    }
-
-    let refuse = |_: &str| Err::<String, _>("this command can't be limited to some hosts");
-    command
-        .mut_args(|option| {
-            if option.get_id() == "limit" && option.get_short() == Some('l') {
-                option.hide(true).value_parser(refuse)
-            } else {
-                option
-            }
-        })
-        .mut_subcommands(|subcommand| refuse_unused_limit(subcommand, &path))
 }

@@ -8,6 +8,7 @@ use std::path::Path;
 
 /// Returns the commands in `text` that begin with `program`, from examples and between backticks.
 fn commands(text: &str, is_page: bool, program: &str) -> Vec<String> {
+    let text = text.replace(" \\\n    -", " -");
     let quoted = text.split('`').skip(1).step_by(2);
     let mut fenced = !is_page;
     let examples = text.lines().filter(|line| {

@@ -5,6 +5,7 @@ use crate::cli::failure::CliFailure;
 use crate::cli::node_args::{ReadyTimeoutArg, SafetyArgs};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::plan_args::PlanArgs;
+use crate::cli::skip_check::{SafetyCheck, SkippedChecks, offer_checks};
 use crate::cli::warnings;
 use crate::operations::add_node::AddOptions;
 use clap::Args;
@@ -26,12 +27,15 @@ turn, each in a run of its own.";
 /// Add worker or control-plane nodes to the cluster
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
+#[command(mut_arg("skip_check", offer_checks(&[SafetyCheck::Backup])))]
 pub(crate) struct AddNode {
     /// Inventory names of the new nodes
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
     #[command(flatten)]
     planning: PlanArgs,
+    #[command(flatten)]
+    skipped: SkippedChecks,
     #[command(flatten)]
     patience: ReadyTimeoutArg,
     #[command(flatten)]
@@ -45,7 +49,7 @@ pub(super) fn run(args: &AddNode, context: &CommandContext) -> Result<u8, CliFai
     let options = AddOptions {
         nodes: args.nodes.clone(),
         hooks: args.guards.hooks(context),
-        backup_age: args.guards.backup_age(),
+        backup_age: args.guards.backup.age_limit(&args.skipped)?,
         ready_timeout: args.patience.limit(),
         replacement: None,
     };

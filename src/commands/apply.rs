@@ -3,6 +3,8 @@
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::rolling_args::RollingArgs;
+use crate::cli::skip_check::{CONTROL_PLANE_CHECKS, SafetyCheck, offer_checks};
+use crate::cli::values::{parse_days, parse_version};
 use crate::operations::apply::{self, ApplyOptions};
 use clap::Args;
 
@@ -30,6 +32,7 @@ See docs/apply.md for the details.";
 /// Create the cluster, or make it match the inventory
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
+#[command(mut_arg("skip_check", offer_checks(CONTROL_PLANE_CHECKS)))]
 pub(crate) struct ApplyArgs {
     /// Remove nodes and etcd members that the inventory's groups lack
     #[arg(long, conflicts_with = "limit")]
@@ -48,18 +51,15 @@ pub(crate) struct ApplyArgs {
     /// Refuse if the hosts have no cluster, instead of creating one
     #[arg(long)]
     no_create: bool,
-    /// Renew certificates that expire within this many days
-    #[arg(long, value_name = "DAYS", default_value_t = apply::RENEW_WITHIN, value_parser = clap::value_parser!(i64).range(0..=36_500))]
-    renew_within: i64,
+    /// Renew certificates that expire within this time [default: 30d]
+    #[arg(long, value_name = "TIME", value_parser = parse_days, hide_short_help = true)]
+    renew_within: Option<i64>,
     /// Release to use for an intermediate minor version (one for each)
-    #[arg(long, value_name = "VERSION", value_delimiter = ',')]
+    #[arg(long, value_name = "VERSION", value_delimiter = ',', value_parser = parse_version, hide_short_help = true)]
     via: Vec<String>,
     /// Overwrite settings that were changed by hand on the nodes
     #[arg(long)]
     discard_edits: bool,
-    /// Do not try the new control plane on a copy of the data first
-    #[arg(long)]
-    without_trial: bool,
     #[command(flatten)]
     rolling: RollingArgs,
 }
@@ -73,10 +73,10 @@ pub(super) fn run(args: &ApplyArgs, context: &CommandContext) -> Result<u8, CliF
         abandon_volumes: args.abandon_volumes,
         no_create: args.no_create,
         is_limited: operation.hosts.limit.is_some(),
-        renew_within: args.renew_within,
+        renew_within: args.renew_within.unwrap_or(apply::RENEW_WITHIN),
         via: args.via.clone(),
         discard_edits: args.discard_edits,
-        without_trial: args.without_trial,
+        without_trial: args.rolling.skipped.contains(SafetyCheck::TrialStart),
         rolling: args.rolling.options(&site, context)?,
     };
 

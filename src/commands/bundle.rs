@@ -6,6 +6,7 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::stderr_progress::StderrProgress;
+use crate::cli::values::parse_version;
 use crate::step_engine::wording::count_of;
 use crate::tools::bundle::{self, BundleOptions};
 use clap::Args;
@@ -14,7 +15,7 @@ use std::path::PathBuf;
 const EXAMPLES: &str = "\
 Examples:
   kopsrun bundle --to v1.35 -i inventory.yml  # the newest patch release
-  kopsrun bundle --to v1.35.1 -i inventory.yml --on jump1 --dir bundles
+  kopsrun bundle --to v1.35.1 -i inventory.yml --host jump1 --output-dir bundles
   kopsrun bundle -i inventory.yml --image quay.io/example/app:2.1 --package nfs-common
 
 The bundle has containerd, kubeadm, kubelet and kubectl with all dependencies.
@@ -33,14 +34,14 @@ need no package repository and no registry.";
 #[command(after_help = EXAMPLES)]
 pub(crate) struct BundleArgs {
     /// Kubernetes version: v1.35 or v1.35.1 [default: kube_version]
-    #[arg(long, value_name = "VERSION")]
+    #[arg(long, value_name = "VERSION", value_parser = parse_version)]
     to: Option<String>,
     /// Download on this host of the inventory [default: the controller]
     #[arg(long, value_name = "HOST")]
-    on: Option<String>,
+    host: Option<String>,
     /// Write the bundle into this directory on the controller
     #[arg(long, value_name = "DIR", default_value = ".")]
-    dir: PathBuf,
+    output_dir: PathBuf,
     /// Add this image (can be repeated)
     #[arg(long = "image", value_name = "IMAGE")]
     images: Vec<String>,
@@ -48,7 +49,7 @@ pub(crate) struct BundleArgs {
     #[arg(long, conflicts_with = "images")]
     no_images: bool,
     /// Add this package and its dependencies (can be repeated)
-    #[arg(long = "package", value_name = "NAME")]
+    #[arg(long = "package", value_name = "NAME", value_delimiter = ',')]
     packages: Vec<String>,
     #[command(flatten)]
     operation: OperationArgs,
@@ -58,11 +59,11 @@ pub(super) fn run(args: &BundleArgs, context: &CommandContext) -> Result<u8, Cli
     let site = args.operation.site(context)?;
     let options = BundleOptions {
         to: args.to.clone(),
-        host: args.on.as_deref().unwrap_or("localhost").to_owned(),
+        host: args.host.as_deref().unwrap_or("localhost").to_owned(),
         images: args.images.clone(),
         no_images: args.no_images,
         packages: args.packages.clone(),
-        directory: context.path(&args.dir),
+        directory: context.path(&args.output_dir),
     };
 
     block_on(context, async {

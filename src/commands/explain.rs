@@ -21,7 +21,7 @@ pub(crate) struct ExplainArgs {
 
 /// One `##` section of the troubleshooting page.
 struct PageSection {
-    /// The heading: an exit code, a keyword, or both, separated by ", ".
+    /// The heading: a symptom, or an exit code and a keyword, separated by ", ".
     names: &'static str,
     text: &'static str,
 }
@@ -49,8 +49,11 @@ pub(super) fn run(args: &ExplainArgs, context: &CommandContext) -> Result<u8, Cl
 const MAX_COLUMNS: usize = 100;
 
 /// Wraps a section's text to `width`, each paragraph and list item separately. Leaves out the
-/// quoted lines, which are the messages that [`find`] matches.
+/// transcripts, and the quoted lines, which are the messages that [`find`] matches.
 fn paragraphs(text: &str, width: usize) -> String {
+    let prose: String = text.split("```").step_by(2).collect();
+    let text = prose.replace("\n\n\n\n", "\n\n");
+
     let mut parts: Vec<String> = Vec::new();
     let mut in_text = false;
     for line in text.lines().filter(|line| !line.starts_with("> ")) {
@@ -75,10 +78,13 @@ fn sections() -> impl Iterator<Item = PageSection> {
 }
 
 /// Finds a section by its name, or else by a message: the section's quoted lines are patterns, in
-/// which `…` matches anything.
+/// which `…` matches anything. A part of a heading, such as `budget`, counts last.
 fn find(asked: &str) -> Option<PageSection> {
     let asked = asked.to_lowercase();
-    let named = |section: &PageSection| section.names.split(", ").any(|name| name == asked);
+    let named = |section: &PageSection| {
+        let heading = section.names.to_lowercase();
+        heading.split(", ").any(|name| name == asked)
+    };
     let longest_match = |section: &PageSection| {
         let patterns = section
             .text
@@ -88,12 +94,15 @@ fn find(asked: &str) -> Option<PageSection> {
         // A longer pattern is less likely to match by chance.
         fits.map(str::len).max()
     };
-    sections().find(named).or_else(|| {
+    let found = sections().find(named).or_else(|| {
         let fitting = sections().filter_map(|section| Some((longest_match(&section)?, section)));
         fitting
             .max_by_key(|(length, _)| *length)
             .map(|(_, section)| section)
-    })
+    });
+
+    let has_word = |section: &PageSection| section.names.to_lowercase().contains(&asked);
+    found.or_else(|| sections().find(has_word))
 }
 
 fn matches_pattern(text: &str, pattern: &str) -> bool {
@@ -131,7 +140,7 @@ mod tests {
         for code in codes {
             assert!(find(code).is_some(), "{code}");
         }
-        for word in ["stuck", "refused", "locked", "interrupted"] {
+        for word in ["stuck", "refused", "locked", "interrupted", "budget"] {
             assert!(find(word).is_some(), "{word}");
         }
         assert!(find("whatever else").is_none());

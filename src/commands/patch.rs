@@ -3,6 +3,7 @@
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::rolling_args::RollingArgs;
+use crate::cli::skip_check::{NODE_CHECKS, offer_checks};
 use crate::operations::patch::{PatchOptions, RebootPolicy};
 use clap::Args;
 use std::path::PathBuf;
@@ -11,7 +12,7 @@ const EXAMPLES: &str = "\
 Examples:
   kopsrun patch -i inventory.yml --plan
   kopsrun patch -i inventory.yml --security --advisory trivy.json
-  kopsrun patch -i inventory.yml --packages libssl3,openssl --limit node4
+  kopsrun patch -i inventory.yml --package libssl3,openssl --limit node4
 
 Packages are first downloaded on all hosts (apt or dnf). Then each node is
 drained, updated, rebooted if needed, and uncordoned once it is healthy. The
@@ -19,17 +20,18 @@ run stops at the first node that does not come back. Run the same command again
 to continue from that node.
 
 Held packages, kubelet, kubeadm, kubectl and etcd are updated only if you list
-them in --packages.";
+them in --package.";
 
 /// Install operating system updates, node by node
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
+#[command(mut_arg("skip_check", offer_checks(NODE_CHECKS)))]
 pub(crate) struct PatchArgs {
     /// Install only security updates
     #[arg(long)]
     security: bool,
     /// Update only these packages, even if they are held
-    #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
+    #[arg(long = "package", value_name = "NAME", value_delimiter = ',')]
     packages: Vec<String>,
     /// When to reboot a node
     #[arg(long, value_name = "WHEN", default_value = "if-needed", value_parser = ["if-needed", "always", "never"])]

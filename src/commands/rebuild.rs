@@ -2,9 +2,9 @@
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
-use crate::cli::node_args::duration;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::plan_args::PlanArgs;
+use crate::cli::values::parse_time;
 use crate::operations::rebuild::RebuildOptions;
 use crate::steps::readiness::ReadyTimeout;
 use clap::Args;
@@ -41,7 +41,7 @@ pub(crate) struct RebuildArgs {
     #[arg(long)]
     isolated: bool,
     /// How long to wait for pods before they are reported as not Ready
-    #[arg(long = "workload-timeout", value_name = "TIME", default_value = "5m", value_parser = duration)]
+    #[arg(long = "ready-timeout", value_name = "TIME", default_value = "5m", value_parser = parse_time)]
     workload_timeout: Duration,
     #[command(flatten)]
     operation: OperationArgs,

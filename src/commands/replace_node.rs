@@ -3,9 +3,11 @@
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::node_args::DrainFlags;
+use crate::cli::node_args::is_fenced;
 use crate::cli::node_args::{ReadyTimeoutArg, SafetyArgs};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::plan_args::PlanArgs;
+use crate::cli::skip_check::{NODE_CHECKS, SafetyCheck, SkippedChecks, offer_checks};
 use crate::operations::replace_node::ReplaceOptions;
 use clap::Args;
 
@@ -22,12 +24,13 @@ failed or was replaced.
 The old etcd member is removed by its id, and the machine is prepared. It joins
 as a learner and is promoted when it has caught up. The node rejoins with its
 previous labels and taints. Certificates come from the newest backup
-(`kopsrun backup certs`), or new ones are signed.";
+(`kopsrun backup create`), or new ones are signed.";
 
 /// Replace a node, including its etcd member
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 #[command(mut_arg("plan", |plan| plan.help("Show the plan without changing anything").long_help("Show the plan without changing anything\n\nThe plan includes etcd's failure tolerance after each step.")))]
+#[command(mut_arg("skip_check", offer_checks(NODE_CHECKS)))]
 pub(crate) struct ReplaceNode {
     /// Inventory name of the node
     node: String,
@@ -44,17 +47,19 @@ pub(crate) struct ReplaceNode {
     /// Allow moving aside the failed member's data on the machine
     #[arg(long = "discard-data")]
     discard_data: bool,
-    /// Confirm that the unreachable old machine is powered off
-    #[arg(long)]
-    fenced: bool,
+    /// Confirm that the unreachable old machine of NODE is powered off
+    #[arg(long, value_name = "NODE")]
+    fenced: Option<String>,
     /// Give up local and hostPath volumes that have their data on the old machine
     #[arg(long)]
     abandon_volumes: bool,
     /// Accept only the host key with this fingerprint (SHA256:…)
     ///
     /// The run is refused if the new machine presents any other key. --plan shows the fingerprint.
-    #[arg(long, value_name = "FINGERPRINT")]
+    #[arg(long, value_name = "FINGERPRINT", hide_short_help = true)]
     host_key: Option<String>,
+    #[command(flatten)]
+    skipped: SkippedChecks,
     #[command(flatten)]
     draining: DrainFlags,
     #[command(flatten)]
@@ -87,12 +92,12 @@ pub(super) fn run(args: &ReplaceNode, context: &CommandContext) -> Result<u8, Cl
             .iter()
             .any(|host| host == target),
         host_key: args.host_key.clone(),
-        drain: args.draining.settings(),
-        fenced: args.fenced,
+        drain: args.draining.settings(&args.skipped),
+        fenced: is_fenced(args.fenced.as_deref(), &args.node)?,
         abandon_volumes: args.abandon_volumes,
-        despite_others: args.draining.despite_others,
+        despite_others: args.skipped.contains(SafetyCheck::OtherOperators),
         hooks: args.guards.hooks(context),
-        backup_age: args.guards.backup_age(),
+        backup_age: args.guards.backup.age_limit(&args.skipped)?,
         ready_timeout: args.patience.limit(),
     };
 

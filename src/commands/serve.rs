@@ -18,7 +18,7 @@ use std::time::Duration;
 const EXAMPLES: &str = "\
 Examples:
   kopsrun serve -i inventory.yml                   # web UI at http://127.0.0.1:8620
-  kopsrun serve -c serve.yml -i inventory.yml      # with schedules, users and TLS
+  kopsrun serve --config serve.yml -i inventory.yml      # with schedules, users and TLS
   kopsrun serve token alice --role viewer
 
 See docs/serve.md for the settings, the API and how to run several daemons.";

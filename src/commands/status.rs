@@ -6,6 +6,7 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::slow_hosts;
+use crate::cli::values::parse_interval;
 use crate::cluster::common_cause::shorten_list;
 use crate::cluster::kube::NodeTaint;
 use crate::facts::etcd::status::EtcdStatus;
@@ -39,10 +40,12 @@ const MAX_NODES: usize = 20;
 pub(crate) struct ClusterStatusArgs {
     /// Refresh the overview on the terminal until Ctrl-C
     ///
-    /// The pause between two checks is 5 seconds, or SECONDS.
-    #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "5", value_parser = clap::value_parser!(u64).range(1..))]
-    watch: Option<u64>,
-    /// Show every node and problem; otherwise at most 20 nodes: the control plane, then those with a problem
+    /// The pause between two checks is 5 seconds, or TIME.
+    #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "5s", value_parser = parse_interval)]
+    watch: Option<Duration>,
+    /// Show every node and problem
+    ///
+    /// Otherwise at most 20 nodes are shown: the control plane, then those with a problem.
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -60,8 +63,8 @@ pub(super) fn run(args: &ClusterStatusArgs, context: &CommandContext) -> Result<
 
     let site = args.operation.site(context)?;
     block_on(context, async {
-        if let Some(seconds) = args.watch {
-            let watching = watch(&site, Duration::from_secs(seconds), args.all, context);
+        if let Some(pause) = args.watch {
+            let watching = watch(&site, pause, args.all, context);
             let ended = context.cancel.run_until_cancelled(watching).await;
             return ended.unwrap_or(Ok(0));
         }

@@ -3,6 +3,8 @@
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::rolling_args::RollingArgs;
+use crate::cli::skip_check::{CONTROL_PLANE_CHECKS, SafetyCheck, offer_checks};
+use crate::cli::values::parse_version;
 use crate::operations::upgrade::UpgradeOptions;
 use clap::Args;
 use std::path::PathBuf;
@@ -10,10 +12,11 @@ use std::path::PathBuf;
 const EXAMPLES: &str = "\
 Examples:
   kopsrun upgrade --to 1.34 -i inventory.yml --plan
-  kopsrun upgrade --to v1.34.2 -i inventory.yml --max-unavailable 10% --max-per-zone 2
-  kopsrun upgrade --to v1.34.2 -i inventory.yml --limit node4 --before-node drain-balancer.yml
+  kopsrun upgrade --to 1.34.2 -i inventory.yml --limit node4
+  kopsrun upgrade --to 1.34.2 -i inventory.yml --max-unavailable 10%
+  kopsrun upgrade --to 1.34.2 -i inventory.yml --before-node drain-balancer.yml
   kopsrun upgrade --to v1.36.7 -i inventory.yml --via v1.35.11 --etcd-image registry.k8s.io/etcd:3.6.8-0
-  kopsrun upgrade --to v1.33.6 -i inventory.yml --back --limit node4  # roll back
+  kopsrun upgrade --to v1.33.6 -i inventory.yml --rollback --limit node4  # roll back
 
 The new version is first staged on all machines. Control-plane nodes are
 upgraded one at a time, the etcd leader last. One worker node follows as a
@@ -37,12 +40,13 @@ nodes, set kubespray_dir or kubernetes_programs. The host variable
 /// Upgrade Kubernetes node by node while workloads keep running
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
+#[command(mut_arg("skip_check", offer_checks(CONTROL_PLANE_CHECKS)))]
 pub(crate) struct UpgradeArgs {
     /// Target version: 1.35.2, or 1.35 for its newest packages
-    #[arg(long, value_name = "VERSION")]
+    #[arg(long, value_name = "VERSION", value_parser = parse_version)]
     to: String,
     /// Release for an intermediate minor version (default: its newest packages)
-    #[arg(long, value_name = "VERSION", value_delimiter = ',')]
+    #[arg(long, value_name = "VERSION", value_delimiter = ',', value_parser = parse_version, hide_short_help = true)]
     via: Vec<String>,
     /// Upgrade etcd first, with the binaries in this directory
     ///
@@ -54,13 +58,10 @@ pub(crate) struct UpgradeArgs {
     etcd_images: Vec<String>,
     /// Roll back to the binaries that the nodes had before
     #[arg(long, conflicts_with_all = ["via", "etcd_programs", "etcd_images"])]
-    back: bool,
+    rollback: bool,
     /// Let kubeadm undo changes that were made by hand on the nodes
-    #[arg(long, conflicts_with = "back")]
+    #[arg(long, conflicts_with = "rollback")]
     discard_edits: bool,
-    /// Do not try the new control plane on a copy of the data first
-    #[arg(long, conflicts_with = "back")]
-    without_trial: bool,
     #[command(flatten)]
     rolling: RollingArgs,
 }
@@ -77,9 +78,9 @@ pub(super) fn run(args: &UpgradeArgs, context: &CommandContext) -> Result<u8, Cl
             .map(|dir| context.path(dir))
             .collect(),
         etcd_images: args.etcd_images.clone(),
-        back: args.back,
+        back: args.rollback,
         discard_edits: args.discard_edits,
-        without_trial: args.without_trial,
+        without_trial: args.rolling.skipped.contains(SafetyCheck::TrialStart),
         rolling: args.rolling.options(&site, context)?,
     };
     operation.execute(options, args.rolling.mode(), &site, context)

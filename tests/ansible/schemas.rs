@@ -84,7 +84,7 @@ fn inventories_fit_and_mistakes_do_not() {
     assert!(faults("inventory", &[file]).contains("host"));
 }
 
-/// The example that the documentation begins with is the largest there is.
+/// Takes the example that each page begins with.
 #[test]
 fn settings_of_daemons_fit_and_mistakes_do_not() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));

@@ -94,9 +94,9 @@ fn a_set_of_the_first_version_is_opened() {
         Some(0)
     );
     let options = "--backups-dir old/sets --identity old/identity.txt";
-    home.says(&format!("backup verify {options}"), 0, "");
+    home.says(&format!("backup drill --depth=checksums {options}"), 0, "");
     home.says(
-        &format!("backup cat latest /greeting --raw {options}"),
+        &format!("backup show latest /greeting --raw {options}"),
         0,
         "hello",
     );
@@ -118,14 +118,18 @@ fn without_a_terminal_a_key_is_made_once_and_never_replaced() {
         fs::metadata(&key).expect("a key").permissions().mode() & 0o777,
         0o600
     );
-    home.says("backup verify", 0, "intact");
+    home.says("backup drill --depth=checksums", 0, "intact");
 
     fs::rename(&key, home.0.path().join("copy.txt")).expect("moved");
-    home.says("backup verify", 2, "NOT READ");
+    home.says("backup drill --depth=checksums", 2, "NOT READ");
     fs::write(&key, "damaged").expect("written");
-    home.says("backup verify", 2, "NOT READ");
+    home.says("backup drill --depth=checksums", 2, "NOT READ");
     home.says(IMPORT, 5, "restore this file from your copy");
-    home.says("backup verify --identity copy.txt", 0, "intact");
+    home.says(
+        "backup drill --depth=checksums --identity copy.txt",
+        0,
+        "intact",
+    );
 }
 
 #[test]
@@ -161,11 +165,11 @@ fn a_terminal_is_asked_once() {
     let has_passphrase =
         |set: &BackupSet| set.manifest.encryption() == Some(SetRecipients::Passphrase);
     assert!(home.sets().iter().all(has_passphrase));
-    home.says("backup verify", 0, "intact");
+    home.says("backup drill --depth=checksums", 0, "intact");
 
     let home = ControllerHome::new();
     home.import_on_terminal(&["Choose", "3\\n", "public key: ", &format!("{RECIPIENT}\\n")]);
-    home.says("backup verify", 2, "--identity");
+    home.says("backup drill --depth=checksums", 2, "--identity");
     let add = "backup schedule add nightly --every 1d --drill --print cron -i inventory.ini";
     home.says(add, 4, "--drill can't open them");
 }
@@ -209,11 +213,14 @@ fn with_share() -> (ControllerHome, PathBuf, String) {
 #[test]
 fn a_directory_of_sets_is_as_foreign_as_a_store() {
     let (home, share, set) = with_share();
-    let verify = format!("backup verify {set} --backups-dir share");
+    let verify = format!("backup drill --depth=checksums {set} --backups-dir share");
     home.says(&verify, 0, "intact");
     // A new controller needs only the set and its key.
     let other = ControllerHome::new();
-    let there = format!("backup verify {set} --backups-dir {}", share.display());
+    let there = format!(
+        "backup drill --depth=checksums {set} --backups-dir {}",
+        share.display()
+    );
     let reported = other.says(&there, 2, "signed by another controller");
     assert!(!reported.contains("trust SHA256"), "{reported}");
     let key = home.state("backup-key/identity.txt");
@@ -256,7 +263,11 @@ fn a_directory_of_sets_is_as_foreign_as_a_store() {
     // The same behind a link in the place of the default directory.
     fs::remove_dir_all(home.state("backups")).expect("removed");
     std::os::unix::fs::symlink(&share, home.state("backups")).expect("a link");
-    home.says(&format!("backup verify {set}"), 2, "it is not signed");
+    home.says(
+        &format!("backup drill --depth=checksums {set}"),
+        2,
+        "it is not signed",
+    );
 }
 
 /// Proves docs/security.md: "A set was made by a trusted controller".
@@ -324,7 +335,11 @@ fn nothing_is_decrypted_behind_a_link_in_place_of_the_default_directory() {
             .expect("a time")
     };
     let before = changed();
-    home.says(&format!("backup verify {set}"), 0, "intact");
+    home.says(
+        &format!("backup drill --depth=checksums {set}"),
+        0,
+        "intact",
+    );
     assert_eq!(changed(), before, "something was unpacked in the share");
     assert_eq!(home.sets().len(), 2);
 }
@@ -367,7 +382,7 @@ fn a_set_that_changed_after_its_drill_replaces_no_older_one() {
     let size = fs::read(&file).expect("a snapshot").len();
     fs::write(file, vec![0; size]).expect("damaged");
     home.says(
-        "backup prune --keep-last 1 -i inventory.ini",
+        "backup prune --keep last=1 -i inventory.ini",
         0,
         "can't be read and is kept",
     );

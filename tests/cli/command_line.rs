@@ -65,14 +65,14 @@ fn runs_are_recorded_as_they_were_typed() {
 #[test]
 fn an_administrators_key_is_not_shown() {
     let shown = case(&[]).on_terminal(&[], &["kopsrun", "access", "kubeconfig"]);
-    assert_shows(&shown, 5, "kubeconfig --to");
+    assert_shows(&shown, 5, "kubeconfig --output-file");
 }
 
 #[test]
 fn status_is_watched_on_a_terminal_until_ctrl_c() {
     let case = case(&[]);
     run(&case, "status --watch").says(5, &["needs a terminal"]);
-    let words = ["kopsrun", "status", "--watch", "1"];
+    let words = ["kopsrun", "status", "--watch", "1s"];
     let shown = case.on_terminal(&[("updated[\\s\\S]*updated", "\x03")], &words);
     assert_shows(&shown, 0, "press Ctrl-C to stop");
 }

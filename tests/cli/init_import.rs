@@ -8,7 +8,14 @@ fn import(tool: &str, text: &str) -> Result<String, String> {
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join("theirs.yml"), text).expect("written");
     let ran = Command::new(env!("CARGO_BIN_EXE_kopsrun"))
-        .args(["init", "--from", tool, "theirs.yml", "--to", "ours.yml"])
+        .args([
+            "init",
+            "--installer",
+            tool,
+            "theirs.yml",
+            "--output-file",
+            "ours.yml",
+        ])
         .current_dir(&dir)
         .output()
         .expect("it starts");
@@ -50,7 +57,7 @@ fn the_cluster_of_a_kubeconfig_is_never_guessed() {
     }
     let init = |files: &str, words: &[&str], expected: &[&str]| {
         let ran = Command::new(env!("CARGO_BIN_EXE_kopsrun"))
-            .args(["init", "--from", "kubeadm"])
+            .args(["init", "--installer", "kubeadm"])
             .args(words)
             .current_dir(&dir)
             .env_clear()

@@ -38,7 +38,7 @@ fn a_file_that_an_option_replaces_is_kept() {
     for line in [
         "lint site.yml -x name[missing] --sarif notes",
         "play site.yml --profile=notes",
-        "runs report last --to notes",
+        "runs report last --output-file notes",
         "inventory --list --output-file notes",
         "vault encrypt_string --vault-password-file password --output-file notes text",
         "vault encrypt --vault-password-file password --output-file notes site.yml",

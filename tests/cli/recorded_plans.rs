@@ -7,15 +7,15 @@ use std::fmt::Write;
 use std::fs;
 
 const STATES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/vectors/states");
-const CONSENTS: &str = "--without-backup --force --delete-emptydir-data --allow-downtime";
+const CONSENTS: &str = "--skip-check=backup --force --delete-emptydir-data --skip-check=downtime";
 const COMMANDS: [&str; 12] = [
     "doctor",
     "node drain node4",
     "remove-node node1 CONSENTS",
-    "remove-node node3 --fenced CONSENTS",
+    "remove-node node3 --fenced node3 CONSENTS",
     "remove-node node4",
-    "remove-node node4 --fenced CONSENTS",
-    "replace-node node3 --without-backup",
+    "remove-node node4 --fenced node4 CONSENTS",
+    "replace-node node3 --skip-check=backup",
     "replace-node node4",
     "replace-node node4 --in-place CONSENTS",
     "add-node node5",

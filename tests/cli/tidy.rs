@@ -222,6 +222,32 @@ fn links_of_the_documentation_lead_somewhere() {
     assert!(dead.is_empty(), "{}", dead.join("\n"));
 }
 
+/// A test quotes the guarantee of docs/security.md that it proves, so the page needs no names of tests.
+#[test]
+fn each_guarantee_of_the_security_page_has_a_test() {
+    let page = fs::read_to_string(root().join("docs/security.md")).expect("a page");
+    let mut quoted = BTreeSet::new();
+    for folder in ["src", "crates", "tests"] {
+        for path in sources(&root().join(folder)) {
+            let text = fs::read_to_string(path).expect("readable");
+            let quotes = text.split("Proves docs/security.md: \"").skip(1);
+            let quotes = quotes.filter_map(|rest| rest.split('"').next());
+            quoted.extend(quotes.map(str::to_owned));
+        }
+    }
+    for quote in &quoted {
+        assert!(page.contains(quote.as_str()), "the page lacks: {quote}");
+    }
+
+    let tables = page.split("| guarantee |").skip(1);
+    let rows = tables.flat_map(|table| table.lines().skip(2).take_while(|row| !row.is_empty()));
+    let guarantees: Vec<&str> = rows.filter_map(|row| row.split('|').nth(1)).collect();
+    assert!(guarantees.len() > 30, "the tables are read: {guarantees:?}");
+    for guarantee in guarantees {
+        assert!(quoted.contains(guarantee.trim()), "no test for:{guarantee}");
+    }
+}
+
 /// Whoever can move a tag of another project would run code with the rights of our release.
 #[test]
 fn actions_of_others_are_named_by_commit() {

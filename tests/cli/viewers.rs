@@ -75,11 +75,11 @@ fn no_route_shows_a_viewer_what_runs_have_said() {
     let address = address.expect("a port");
     let settings = format!(
         "serve:\n  listen: {address}\n  people:\n  {one}\n  {other}\n  schedules:\n  \
-         - {{name: job, run: [play, site.yml, -e, 'url=https://u:SECRET-line@h'], at: '0 0 1 1 *'}}\n"
+         - {{name: job, run: [play, site.yml, -e, 'url=https://u:SECRET-line@h'], cron: '0 0 1 1 *'}}\n"
     );
     let case = case.add("serve.yml", &settings);
     let mut serve = Command::new(env!("CARGO_BIN_EXE_kopsrun"));
-    serve.args(["serve", "-c", "serve.yml", "-i", "inventory.yml"]);
+    serve.args(["serve", "--config", "serve.yml", "-i", "inventory.yml"]);
     serve
         .current_dir(case.path())
         .env_clear()

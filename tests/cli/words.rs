@@ -1,4 +1,5 @@
-//! Help, messages and docs use the terms of docs/glossary.md. The words that its last column has in backticks are refused.
+//! Help, messages and docs use the terms of docs/glossary.md. The words that STYLE.md has in backticks
+//! under "Words to avoid" are refused.
 
 use fancy_regex::Regex;
 use std::fs;
@@ -7,8 +8,8 @@ use std::path::Path;
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const PLACES: &str = "src crates docs playbooks roles inventory.example README.md CONTRIBUTING.md ARCHITECTURE.md CHANGELOG.md STYLE.md lab/README.md \
     vagrant/README.md tests/vectors/help.snap tests/vectors/messages.snap";
-/// The glossary itself, and what the program makes.
-const EXEMPT: &[&str] = &["glossary.md", "reference"];
+/// What the program makes.
+const EXEMPT: &[&str] = &["reference"];
 
 struct WordCheck {
     /// A word within a name or a path isn't prose: `certificate-authority-data`. The first group is the refused word.
@@ -19,9 +20,11 @@ struct WordCheck {
 
 impl WordCheck {
     fn new() -> Self {
-        let glossary =
-            fs::read_to_string(Path::new(ROOT).join("docs/glossary.md")).expect("a page");
-        let replaced = glossary.lines().filter_map(|row| row.split('|').nth(3));
+        let style = fs::read_to_string(Path::new(ROOT).join("STYLE.md")).expect("a page");
+        let mut sections = style.split("\n## ");
+        let section = sections.find(|section| section.starts_with("Words to avoid"));
+        let rows = section.expect("the section").lines();
+        let replaced = rows.filter_map(|row| row.split('|').nth(2));
         let words = replaced.flat_map(|cell| cell.split('`').skip(1).step_by(2));
         let words: Vec<String> = words.map(|word| word.replace(' ', r"\s+")).collect();
         let refused = format!(
@@ -87,7 +90,7 @@ fn texts_use_the_terms_of_the_glossary() {
     }
     assert!(
         wrong.is_empty(),
-        "see docs/glossary.md:\n{}",
+        "see 'Words to avoid' in STYLE.md:\n{}",
         wrong.join("\n")
     );
 }

@@ -80,7 +80,7 @@ fn one_plan_adds_removes_and_upgrades_while_a_service_and_a_writer_go_on() {
         assert_eq!(planned_titles(lab, &["--prune"]), titles);
         lab.kopsrun(&["apply", "--prune", "--yes"])
             .says(5, &["no verified backup"]);
-        apply(lab, &["--prune", "--without-backup", "--soak=0"]).says(0, &[MATCHES, " (2/"]);
+        apply(lab, &["--prune", "--skip-check=backup", "--soak=0"]).says(0, &[MATCHES, " (2/"]);
 
         let path = "jsonpath={.items[*].status.nodeInfo.kubeletVersion}";
         assert_eq!(
@@ -120,7 +120,7 @@ fn a_control_plane_node_is_exchanged_whenever_apply_is_killed() {
         planned_titles(lab, &["--prune"]),
         ["Join node7", "Remove node3"]
     );
-    let words = ["apply", "--yes", "--prune", "--without-backup"];
+    let words = ["apply", "--yes", "--prune", "--skip-check=backup"];
     for moment in [
         ("step_succeeded", "add-learner", 0),
         ("step_started", "etcd-servers", 0),

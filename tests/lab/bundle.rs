@@ -30,7 +30,15 @@ fn make_bundle(lab: &TestLab, dir: &str, words: &[&str]) -> Value {
     let dir = dir.to_str().expect("a path");
     let made = lab.succeed(
         &[
-            &["bundle", "--on", "node3", "--dir", dir, "-o", "json"],
+            &[
+                "bundle",
+                "--host",
+                "node3",
+                "--output-dir",
+                dir,
+                "-o",
+                "json",
+            ],
             words,
         ]
         .concat(),
@@ -48,7 +56,7 @@ fn a_cluster_lives_without_repository_and_registry() {
     assert_eq!(first["version"], "v1.35.11");
     make_bundle(lab, "bundles", &["--to", "1.36.7"]);
     let bare = make_bundle(lab, "packages", &["--no-images"]);
-    let missing = lab.kopsrun(&["bundle", "--on", "node3", "--to", "1.35.99"]);
+    let missing = lab.kopsrun(&["bundle", "--host", "node3", "--to", "1.35.99"]);
     missing.says(2, &["the newest release of v1.35 is v1.35.11"]);
     assert_eq!(lab.sh("node3", FOOTPRINT), before);
     for host in ["node1", "node2", "node3"] {
@@ -88,7 +96,7 @@ fn a_cluster_lives_without_repository_and_registry() {
     lab.set_variables("kube_bundle: bundles\nkube_version: 1.36.7\nprovisioner: kubeadm\n");
     eprintln!(
         "{}",
-        lab.succeed(&["upgrade", "--to", "v1.36.7", "--yes", "--without-backup"])
+        lab.succeed(&["upgrade", "--to", "v1.36.7", "--yes", "--skip-check=backup"])
     );
     let versions = cluster.kubectl(&["get", "nodes", "-o", "jsonpath={..kubeletVersion}"]);
     assert_eq!(versions.trim(), "v1.36.7 v1.36.7 v1.36.7");

@@ -1,4 +1,4 @@
-//! `kopsrun backup certs` and `restore certs` on real machines. Needs root and the lab.
+//! `kopsrun backup create --only certs` and `restore certs` on real machines. Needs root and the lab.
 
 use crate::machines::{FinishedCommand, TestLab};
 use std::fs;
@@ -56,7 +56,7 @@ fn certificates_come_back_to_a_new_machine_with_mode_and_owner() {
     let lab = cluster();
     let host = lab.host(1).to_owned();
     let before = lab.sh(&host, LOOK);
-    lab.succeed(&["backup", "certs"]);
+    lab.succeed(&["backup", "create", "--only=certs"]);
     let [set] = &sets(&lab)[..] else {
         panic!("one set: {:?}", sets(&lab));
     };
@@ -70,7 +70,7 @@ fn certificates_come_back_to_a_new_machine_with_mode_and_owner() {
         .says(0, &["NODES", "2", "AGE"]);
     // As a new machine is: nothing there.
     lab.sh(&host, "rm -rf /etc/ssl/etcd /etc/kubernetes");
-    restore(&lab, &host, &["--check"]).says(0, &["would write", "6 files would change"]);
+    restore(&lab, &host, &["--plan"]).says(0, &["would write", "6 files would change"]);
     assert_eq!(
         lab.sh(
             &host,
@@ -98,8 +98,9 @@ fn certificates_come_back_to_a_new_machine_with_mode_and_owner() {
 fn what_would_do_harm_is_refused_and_says_what_to_do() {
     let lab = cluster();
     let (other, host) = (lab.host(0).to_owned(), lab.host(1).to_owned());
-    restore(&lab, &host, &["--yes"]).says(5, &["no backup set", "kopsrun backup certs"]);
-    lab.succeed(&["backup", "certs"]);
+    restore(&lab, &host, &["--yes"])
+        .says(5, &["no backup set", "kopsrun backup create --only certs"]);
+    lab.succeed(&["backup", "create", "--only=certs"]);
     let set = sets(&lab).remove(0);
     lab.sh(&host, "echo broken >/etc/ssl/etcd/ssl/member-key.pem");
     let before = lab.sh(&host, LOOK);
@@ -139,17 +140,17 @@ fn what_would_do_harm_is_refused_and_says_what_to_do() {
 
     let ca = lab.sh(&other, &authority("another"));
     lab.sh(&other, &format!("echo '{ca}' >/etc/ssl/etcd/ssl/ca.pem"));
-    restore(&lab, &host, &["--yes"]).says(5, &["has a different CA", "--force-ca"]);
+    restore(&lab, &host, &["--yes"]).says(5, &["has a different CA", "--skip-check=ca"]);
     assert_eq!(
         lab.sh(&host, LOOK),
         before,
         "nothing was changed by any of these"
     );
-    restore(&lab, &host, &["--yes", "--force-ca"]).says(0, &["1 file changed"]);
+    restore(&lab, &host, &["--yes", "--skip-check=ca"]).says(0, &["1 file changed"]);
 
     lab.run(&["kill", &host]);
-    restore(&lab, &host, &["--yes", "--force-ca", "-T", "2"]).says(4, &[&host, "try again"]);
-    lab.kopsrun(&["backup", "certs", "-T", "2"])
+    restore(&lab, &host, &["--yes", "--skip-check=ca", "-T", "2"]).says(4, &[&host, "try again"]);
+    lab.kopsrun(&["backup", "create", "--only=certs", "-T", "2"])
         .says(2, &["PARTIAL", &host]);
 }
 
@@ -163,10 +164,10 @@ fn a_backup_or_restore_that_is_killed_leaves_nothing_half_written() {
         &host,
         "for i in $(seq 30); do head -c 300000 /dev/urandom >/etc/kubernetes/ssl/big-$i.key; done",
     );
-    lab.succeed(&["backup", "certs"]);
+    lab.succeed(&["backup", "create", "--only=certs"]);
     let good = lab.sh(&host, LOOK);
     for moment in [150, 250, 350, 500, 700] {
-        let mut child = lab.start(&["backup", "certs"]);
+        let mut child = lab.start(&["backup", "create", "--only=certs"]);
         std::thread::sleep(Duration::from_millis(moment));
         child.kill().expect("killed");
         child.wait().expect("ended");
@@ -181,7 +182,7 @@ fn a_backup_or_restore_that_is_killed_leaves_nothing_half_written() {
             set.display()
         );
     }
-    lab.succeed(&["backup", "certs"]);
+    lab.succeed(&["backup", "create", "--only=certs"]);
     let parts = sets(&lab)
         .iter()
         .filter(|set| set.to_string_lossy().contains(".part"))

@@ -114,7 +114,7 @@ fn all_certificates_of_etcd_are_renewed_while_a_client_writes() {
     let rights = lab.sh("node2", modes);
     let pid = lab.sh("node2", "systemctl show -p MainPID etcd");
 
-    let plan = lab.succeed(&["certs", "renew", "--only", "etcd", "--plan"]);
+    let plan = lab.succeed(&["certs", "renew", "--only", "etcd", "--plan", "-v"]);
     plan.says(
         0,
         &[
@@ -131,17 +131,18 @@ fn all_certificates_of_etcd_are_renewed_while_a_client_writes() {
     lab.run(&["etcdctl", "node1", "put", "/kopsrun/lock", "another run"]);
     lab.kopsrun(&["certs", "renew", "--yes"])
         .says(6, &["the cluster is locked by another run"]);
-    lab.succeed(&["certs", "renew", "--within", "30", "--yes"])
+    lab.succeed(&["certs", "renew", "--within", "30d", "--yes"])
         .says(0, &["no certificate needs renewal"]);
     lab.run(&["etcdctl", "node1", "del", "/kopsrun/lock"]);
 
-    lab.succeed(&["backup", "certs"]);
-    lab.succeed(&["certs", "diff"]).says(0, &["0 of "]);
+    lab.succeed(&["backup", "create", "--only=certs"]);
+    lab.succeed(&["backup", "diff", "--only=certs"])
+        .says(0, &["0 of "]);
     lab.succeed(&["certs", "check", "node2"])
         .says(0, &["member-node2.pem: ok", "apiserver.crt: ok"]);
 
     let writer = EtcdWriter::start(&lab);
-    let done = renew(&lab, &["--only", "etcd", "--days", "700"]);
+    let done = renew(&lab, &["--only", "etcd", "--valid-for", "700d"]);
     done.says(
         0,
         &[
@@ -166,7 +167,7 @@ fn all_certificates_of_etcd_are_renewed_while_a_client_writes() {
     assert_eq!(certificate(&lab, "node2", &kept), before);
     let list = lab.succeed(&["certs", "list", "--all"]);
     assert!(!list.stdout.contains("before-"), "{list}");
-    let changed = lab.kopsrun(&["certs", "diff", "-l", "node2"]);
+    let changed = lab.kopsrun(&["backup", "diff", "--only=certs", "-l", "node2"]);
     changed.says(2, &["member-node2.pem: expires: 21", "9 of "]);
     assert!(!changed.stdout.contains("key"), "{changed}");
     run_case!(another_address_is_noticed(&lab));
@@ -326,7 +327,7 @@ fn a_worker_gets_no_certificate_of_others_renewed() {
             + &lab.sh("node4", "sha256sum /etc/kubernetes/pki/*")
     };
     let before = sums();
-    let ran = renew(&lab, &["--within", "30"]);
+    let ran = renew(&lab, &["--within", "30d"]);
     assert_eq!(sums(), before, "{ran}");
     ran.says(
         0,

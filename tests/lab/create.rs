@@ -234,7 +234,7 @@ fn the_other_commands_work_on_a_created_cluster() {
     lab.declare(&["node1"], &["node4"]);
     run(&lab, &["add-node", "node4", "--yes"]);
     lab.declare(&PLANES, &["node4"]);
-    run(&lab, &["apply", "--yes", "--without-backup"]);
+    run(&lab, &["apply", "--yes", "--skip-check=backup"]);
     assert_like_first_node(&lab, "node2");
     lab.declare(&PLANES, &["node4", "node5"]);
     run(&lab, &["replace-node", "node4", "--with", "node5", "--yes"]);

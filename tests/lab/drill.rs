@@ -1,4 +1,4 @@
-//! `kopsrun backup drill` with an API server, and `--full`. Needs root and the lab.
+//! `kopsrun backup drill` with an API server, and `--depth cluster`. Needs root and the lab.
 #![allow(clippy::print_stderr, reason = "people read the times")]
 
 use crate::machines::empty::EmptyMachines;
@@ -196,7 +196,14 @@ fn a_set_whose_secrets_cannot_be_decrypted_is_not_verified() {
 /// As an operator runs it: outside the lab's network, so the cluster is unreachable.
 fn full_drill(lab: &TestLab, programs: &str, more: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_kopsrun"));
-    command.args(["backup", "drill", "--full", "--programs", programs, "-i"]);
+    command.args([
+        "backup",
+        "drill",
+        "--depth=cluster",
+        "--programs",
+        programs,
+        "-i",
+    ]);
     command.arg(lab.inventory()).args(more);
     command.env("HOME", lab.home()).current_dir(lab.home());
     command
@@ -212,7 +219,7 @@ fn directory_of_drill(lab: &TestLab, process: u32) -> PathBuf {
 #[ignore = "makes two clusters of empty machines: make test-long"]
 fn a_full_drill_rebuilds_the_cluster_and_records_the_time() {
     let lab = EmptyMachines::new("drill-full", &["node1"], &["node2"]).0;
-    lab.succeed(&["bundle", "--on", "node2", "--dir", "bundles"]);
+    lab.succeed(&["bundle", "--host", "node2", "--output-dir", "bundles"]);
     lab.succeed(&["apply", "--yes"]);
     // As on real machines. The lab's hosts don't allow it.
     let proxy = lab.patiently(&[

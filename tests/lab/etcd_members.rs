@@ -131,7 +131,7 @@ fn a_held_lock_counts_in_a_full_database(lab: &TestLab) {
     lab.run(&[&["etcdctl", "node1"][..], &lock].concat());
     fill_database(lab);
 
-    lab.kopsrun(&["etcd", "compact", "--keep", "0", "--yes"])
+    lab.kopsrun(&["etcd", "compact", "--keep-revisions", "0", "--yes"])
         .says(6, &["the cluster is locked by another run"]);
     lab.run(&["etcdctl", "node1", "lease", "revoke", lease]);
 }
@@ -142,7 +142,7 @@ fn space_is_won_back(lab: &TestLab) {
         .says(2, &["ALARM: NOSPACE"]);
     lab.kopsrun(&["etcd", "disarm", "--yes"])
         .says(2, &["would come back", "kopsrun etcd reclaim"]);
-    lab.succeed(&["etcd", "compact", "--keep", "0", "--yes"])
+    lab.succeed(&["etcd", "compact", "--keep-revisions", "0", "--yes"])
         .says(0, &["compacted the history before revision"]);
     // Under the alarm it doesn't go by what the members call free.
     let defrag = ["etcd", "defrag", "--free", "90", "--yes"];

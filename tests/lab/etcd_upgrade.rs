@@ -136,7 +136,7 @@ fn a_member_that_doesnt_start_goes_back_and_the_others_can_follow() {
         "--to",
         "3.7",
         "--yes",
-        "--ready-timeout=40",
+        "--ready-timeout=40s",
         "--programs",
         programs.trim_end(),
     ])
@@ -147,7 +147,7 @@ fn a_member_that_doesnt_start_goes_back_and_the_others_can_follow() {
             "the member runs its old version again",
         ],
     );
-    lab.succeed(&["etcd", "upgrade", "--back", "--yes"]);
+    lab.succeed(&["etcd", "upgrade", "--rollback", "--yes"]);
     all_run(&lab, "3.6");
     assert_eq!(lab.sh("node1", "cat /etc/etcd.env"), settings);
     ClusterCheck::of_etcd(&lab, &NODES).assert_healthy("the way back");

@@ -90,7 +90,7 @@ fn every_operation(version: &str, newer: Option<&str>) {
     };
     for line in [
         "etcd status",
-        "etcd snapshot",
+        "backup create --only etcd",
         "backup create",
         "backup drill",
     ] {

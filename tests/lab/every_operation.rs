@@ -112,7 +112,7 @@ fn patch_and_reboot(lab: &TestLab, host: &str) {
     let boot = lab.sh(host, crate::patch::BOOT);
     run(
         lab,
-        &format!("patch --security --yes --soak=0 --without-backup --limit {host}"),
+        &format!("patch --security --yes --soak=0 --skip-check=backup --limit {host}"),
     );
     let versions = lab.sh(host, "dpkg-query -Wf '${Version}' linux-image-lab tool");
     assert_eq!(versions, "21", "only security updates");
@@ -139,7 +139,10 @@ fn empty_machines_become_a_cluster_that_is_rebuilt_after_a_fire() {
     let lab = EmptyMachines::with_version("fire", NEW, &nodes[..1], &nodes[1..]).0;
     let check = ClusterCheck::of(&lab, &nodes[..1], &nodes);
     let kubectl = |line: &str| lab.patiently(&Vec::from_iter(format!("kubectl {line}").split(' ')));
-    run(&lab, "bundle --on node2 --dir bundles --image lab/idle:1");
+    run(
+        &lab,
+        "bundle --host node2 --output-dir bundles --image lab/idle:1",
+    );
     run(&lab, "apply --yes");
     check.assert_healthy("apply");
     crate::settings::settings_are_compared_and_one_is_changed(&lab);
@@ -203,11 +206,12 @@ fn etcd_is_upgraded_maintained_and_recovered() {
     ]);
     crate::etcd_upgrade::all_run(&lab, "3.5");
     run(&lab, "etcd move-leader etcd2 --yes");
-    run(&lab, "etcd compact --keep 0 --yes");
+    run(&lab, "etcd compact --keep-revisions 0 --yes");
     run(&lab, "etcd defrag --free 0 --yes").says(0, &["3 databases defragmented"]);
     check.assert_healthy("an upgrade and maintenance");
 
-    run(&lab, "backup certs");
+    run(&lab, "backup create --drill --keep 1").says(0, &["VERIFIED", "removed cluster-"]);
+    run(&lab, "backup create --only certs");
     lab.sh("node3", "rm -r /etc/ssl/etcd/ssl");
     run(&lab, "restore certs node3 --yes");
     lab.sh("node3", "systemctl restart etcd");

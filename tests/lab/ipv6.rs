@@ -94,7 +94,7 @@ sed -i 's|"subnet": "[^"]*"|"subnet": "fd00:{n}::/64"|; s|0.0.0.0/0|::/0|' /etc/
     );
     for (count, host) in [(1, "node4"), (2, "node2"), (3, "node3")] {
         write_inventory(&lab, &HOSTS[..count]);
-        lab.kopsrun(&["add-node", host, "--yes", "--without-backup"])
+        lab.kopsrun(&["add-node", host, "--yes", "--skip-check=backup"])
             .says(0, &["a test pod ran"]);
     }
     lab.kopsrun(&[
@@ -103,7 +103,8 @@ sed -i 's|"subnet": "[^"]*"|"subnet": "fd00:{n}::/64"|; s|0.0.0.0/0|::/0|' /etc/
         "--with",
         "node5",
         "--yes",
-        "--without-backup",
+        "--skip-check=backup",
+        "-v",
     ])
     .says(0, &["API endpoint of node4: fd00::11 = node1"]);
     lab.sh("node1", "rm -f /etc/kubernetes/admin.conf");

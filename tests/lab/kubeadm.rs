@@ -70,7 +70,7 @@ fn a_cluster_of_kubeadm_loses_its_endpoint() {
         "node1",
         "--with",
         "node5",
-        "--fenced",
+        "--fenced=node1",
         "--yes",
     ];
     lab.kopsrun(&replace)
@@ -127,7 +127,15 @@ fn a_control_plane_of_kubeadm_is_upgraded() {
         .assert_healthy("an upgrade");
     // There is no backup, and the way back needs none.
     let back = [
-        "upgrade", "--back", "--to", OLD, "--limit", "node2", "--yes", "--soak", "0",
+        "upgrade",
+        "--rollback",
+        "--to",
+        OLD,
+        "--limit",
+        "node2",
+        "--yes",
+        "--soak",
+        "0",
     ];
     lab.succeed(&[&back[..], &["--plan"]].concat());
     if every_step() {
@@ -210,10 +218,10 @@ fn init_reads_the_kubeconfig(lab: &TestLab) {
     let key = format!("--private-key={}", key.display());
     let init = [
         "init",
-        "--from=kubeadm",
+        "--installer=kubeadm",
         "--user=root",
         &key,
-        "--to=found.yml",
+        "--output-file=found.yml",
     ];
     lab.bare(&init)
         .says(2, &["nothing was written", "is not known"]);
@@ -255,7 +263,7 @@ fn a_first_worker_joins_and_gets_no_keys_of_the_control_plane(lab: &TestLab) {
 fn a_control_plane_joins_with_its_member_of_etcd(lab: &TestLab, control_planes: &[&str]) {
     arrange(lab, control_planes);
     let node = control_planes[control_planes.len() - 1];
-    let add = ["add-node", node, "--yes", "--without-backup"];
+    let add = ["add-node", node, "--yes", "--skip-check=backup"];
     // Its kubelet is ready long before its API server is: who goes on may not take it for done.
     lab.kill_at(&add, ("step_started", &format!("join-{node}"), 0));
     lab.succeed(&add);
@@ -303,7 +311,7 @@ fn edits_by_hand_stop_an_upgrade(lab: &TestLab) {
         "upgrade",
         "--to",
         NEW,
-        "--without-backup",
+        "--skip-check=backup",
         "--limit",
         "node2",
     ];
@@ -341,7 +349,7 @@ fn it_is_upgraded_by_kubeadm(lab: &TestLab, hosts: &[&str]) {
     // As Kubernetes' install guide says.
     lab.sh("node2", "apt-mark hold kubeadm kubelet");
     let upgrade = ["upgrade", "--to", NEW, "--yes", "--soak", "0"];
-    lab.kopsrun(&[&upgrade[..], &["--without-backup", "--limit", limit]].concat())
+    lab.kopsrun(&[&upgrade[..], &["--skip-check=backup", "--limit", limit]].concat())
         .says(0, &[&format!("v1.34.3 runs on {count}, all healthy")]);
     let image = "grep -h image: /etc/kubernetes/manifests/kube-*.yaml";
     let images = lab.sh("node2", image);

@@ -54,13 +54,13 @@ fn a_stranger_begins_with_one_address(cluster: &KubeCluster) {
     lab.write(".ssh/config", &config);
     let init = [
         "init",
-        "--from",
+        "--installer",
         "kubeadm",
         "--host",
         "10.99.0.12",
         "-u",
         "root",
-        "--to",
+        "--output-file",
         "found.yml",
     ];
     lab.bare(&init)
@@ -126,7 +126,7 @@ fn a_budget_that_allows_nothing_is_named(cluster: &KubeCluster) {
     let before = cluster.pods_on(node);
     cluster
         .0
-        .kopsrun(&["node", "drain", node, "--yes", "--drain-timeout", "2"])
+        .kopsrun(&["node", "drain", node, "--yes", "--drain-timeout", "2s"])
         .says(
             2,
             &[
@@ -269,7 +269,7 @@ fn a_dead_worker_is_removed(cluster: &KubeCluster) {
             .contains("NotReady")
     });
     lab.kopsrun(&remove).says(5, &["--fenced"]);
-    let fenced = [&remove[..], &["--fenced"]].concat();
+    let fenced = [&remove[..], &["--fenced", remove[1]]].concat();
     lab.kopsrun(&fenced)
         .says(0, &["node6 is removed from the cluster"]);
     cluster.all_available();
@@ -282,7 +282,7 @@ fn other_programs_get_in(cluster: &KubeCluster) {
     let other = "kind: Config\nclusters: [{name: other, cluster: {server: 'https://other'}}]\n";
     lab.write("access/admin.conf", other);
     for _ in 0..2 {
-        lab.succeed(&["access", "kubeconfig", "--to", path]);
+        lab.succeed(&["access", "kubeconfig", "--output-file", path]);
     }
     let merged = std::fs::read_to_string(&file).expect("a kubeconfig");
     assert!(merged.contains("https://other") && merged.matches("server: ").count() == 2);

@@ -239,7 +239,7 @@ fn worker_at_a_new_address_waits_until_the_old_machine_is_fenced() {
     let inventory = std::fs::read_to_string(lab.inventory()).expect("an inventory");
     let move_to =
         |address: &str| lab.write("inventory.yml", &inventory.replace("10.99.0.14", address));
-    let fenced = [&REPLACE[..], &["--fenced"]].concat();
+    let fenced = [&REPLACE[..], &["--fenced=node4"]].concat();
 
     move_to("10.99.0.15");
     lab.kopsrun(&fenced)
@@ -249,7 +249,10 @@ fn worker_at_a_new_address_waits_until_the_old_machine_is_fenced() {
     lab.sh("node6", "hostname node4");
     lab.kopsrun(&REPLACE).says(
         5,
-        &["may still run at 10.99.0.14", "replace-node node4 --fenced"],
+        &[
+            "may still run at 10.99.0.14",
+            "replace-node node4 --fenced node4",
+        ],
     );
     assert_eq!(node(".metadata.uid"), old);
     lab.sh("node6", "[ ! -e /etc/kubernetes ]");

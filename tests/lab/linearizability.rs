@@ -61,7 +61,7 @@ fn etcd_is_upgraded(lab: &TestLab) {
 
 fn authority_is_rotated(lab: &TestLab) {
     assert_linearizable(lab, || {
-        lab.succeed(&["certs", "rotate", "--yes", "--without-backup"]);
+        lab.succeed(&["certs", "rotate", "--yes", "--skip-check=backup"]);
         lab.succeed(&["certs", "rotate", "--yes", "--commit"]);
     });
 }

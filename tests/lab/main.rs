@@ -70,6 +70,7 @@ mod snapshot;
 mod stable_output;
 mod static_pods;
 mod systems;
+mod transcripts;
 mod tutorial;
 mod upgrade;
 mod upgrade_far;

@@ -157,14 +157,14 @@ fn replace(mut cell: MatrixCell) {
         "leave.yml",
         "- copy: {content: '{{ kopsrun_node }}', dest: /root/left}\n  delegate_to: node2\n",
     );
-    let line = "replace-node node1 --with node7 --without-backup --before-node leave.yml";
+    let line = "replace-node node1 --with node7 --skip-check=backup --before-node leave.yml";
     if cell.condition == OneDead {
         cell.power_off("node1");
         lab.write("nowhere.yml", "- ping:\n  delegate_to: 10.99.0.199\n");
-        let fails = format!("{} --fenced --yes", line.replace("leave", "nowhere"));
+        let fails = format!("{} --fenced node1 --yes", line.replace("leave", "nowhere"));
         lab.kopsrun(&fails.split(' ').collect::<Vec<_>>())
             .says(2, &["10.99.0.199"]);
-        cell.carry_out(&format!("{line} --fenced"), 0);
+        cell.carry_out(&format!("{line} --fenced node1"), 0);
     } else {
         cell.carry_out(line, 0);
     }
@@ -206,7 +206,7 @@ fn add_and_remove(mut cell: MatrixCell) {
     if cell.condition == OneDead {
         cell.power_off("node3");
     }
-    cell.carry_out("add-node node7 --without-backup", 0);
+    cell.carry_out("add-node node7 --skip-check=backup", 0);
     if cell.condition == OneDead {
         cell.power_on("node3");
     }
@@ -217,10 +217,10 @@ fn add_and_remove(mut cell: MatrixCell) {
         "node/node7\n"
     );
 
-    let line = format!("remove-node {leaves} --without-backup");
+    let line = format!("remove-node {leaves} --skip-check=backup");
     if cell.condition == OneDead {
         cell.power_off(leaves);
-        cell.carry_out(&format!("{line} --fenced"), 0);
+        cell.carry_out(&format!("{line} --fenced {leaves}"), 0);
     } else {
         cell.carry_out(&line, 0);
     }
@@ -244,7 +244,7 @@ fn upgrade(cell: MatrixCell) {
         Kubeadm => "provisioner: kubeadm\nkubeadm_ignore_preflight_errors: [all]\n".to_owned(),
     };
     lab.write("group_vars/all.yml", &variables);
-    let line = format!("upgrade --to {NEW} --soak 0 --without-backup");
+    let line = format!("upgrade --to {NEW} --soak 0 --skip-check=backup");
     if cell.condition == OneDead {
         cell.power_off("node3");
         cell.carry_out(&line, 5);
@@ -447,12 +447,12 @@ fn a_host_of_etcd_alone_becomes_no_node() {
         assert_eq!(lab.etcdctl("node1", &["member", "list"]).lines().count(), 4);
         assert!(!cell.cluster.kubectl(&["get", "nodes"]).contains("node7"));
     };
-    cell.carry_out("add-node node7 --without-backup", 0);
+    cell.carry_out("add-node node7 --skip-check=backup", 0);
     assert_member_only();
     lab.run(&["replace", "node7"]);
     cell.carry_out("replace-node node7 --accept-new-host-key node7", 0);
     assert_member_only();
-    cell.carry_out("remove-node node7 --without-backup", 0);
+    cell.carry_out("remove-node node7 --skip-check=backup", 0);
     cell.assert_whole(&PLANES, &["node4"]);
 }
 
@@ -478,7 +478,7 @@ fn routes_are_compared_and_the_last_address_stays() {
         "replace-node",
         "node1",
         "--with=node7",
-        "--without-backup",
+        "--skip-check=backup",
         "--plan",
     ];
     lab.kopsrun(&plan).says(
@@ -542,7 +542,7 @@ fn the_address_of_kube_vip_moves_before_its_node_leaves() {
     // The stand-in sends no gratuitous ARP, so the worker forgets its neighbours quickly.
     lab.sh("node4", r"systemd-run -q sh -c 'while sleep 1; do ip neigh flush to 10.99.0.200; done'
         sed -i.own 's|server: .*|server: https://10.99.0.200:6443\n    tls-server-name: kubernetes|' /etc/kubernetes/kubelet.conf; systemctl restart kubelet");
-    let line = "replace-node node3 --with node7 --without-backup";
+    let line = "replace-node node3 --with node7 --skip-check=backup";
     cell.carry_out(line, 2);
     cell.cluster.until("node3 has it again", || holds("node3"));
     start_holder("node2");
@@ -571,7 +571,10 @@ fn a_successor_has_another_address(layout: ClusterLayout) {
             .replace("10.99.0.17", "10.99.0.77")
             .replace("10.99.0.11", "10.99.0.17"),
     );
-    cell.carry_out("replace-node node1 --fenced --accept-new-host-key node1", 0);
+    cell.carry_out(
+        "replace-node node1 --fenced node1 --accept-new-host-key node1",
+        0,
+    );
     // Its hostname is still node7: the kubelet is told the node's name.
     assert_eq!(
         cell.cluster.kubectl(&["get", "nodes", "-o", "name"]),

@@ -60,7 +60,7 @@ fn an_api_server_that_stays_down_stops_each_later_run() {
         "node3",
         "--yes",
         "--force",
-        "--without-backup",
+        "--skip-check=backup",
     ];
     for _ in 0..2 {
         lab.kopsrun(&remove).says(3, &["node1", "kube-apiserver"]);
@@ -108,7 +108,14 @@ fn doctor_names_a_scheduler_that_always_runs_but_never_for_long() {
 fn a_renewal_excuses_only_faults_from_before_its_first_try() {
     let cluster = KubeCluster::on("excuses", NEW, &NODES[..4]);
     let lab = &cluster.0;
-    let renew = ["certs", "renew", "--only", "kubernetes", "--days", "500"];
+    let renew = [
+        "certs",
+        "renew",
+        "--only",
+        "kubernetes",
+        "--valid-for",
+        "500d",
+    ];
     let with = |option| [&renew[..], &[option]].concat();
     lab.sh("node2", "systemctl stop kube-scheduler");
     assert!(lab.kill_at(&with("--yes"), ("step_started", "renew-node1", 0)));
@@ -228,7 +235,7 @@ fn pods_that_never_end(cluster: &KubeCluster) {
     cluster.until("it runs", || !place().is_empty());
     let node = place();
     let drain = ["node", "drain", &node, "--yes"];
-    let ran = lab.kopsrun(&[&drain[..], &["--drain-timeout", "8"]].concat());
+    let ran = lab.kopsrun(&[&drain[..], &["--drain-timeout", "8s"]].concat());
     ran.says(
         2,
         &[
@@ -269,7 +276,7 @@ fn a_volume_that_never_comes_off(cluster: &KubeCluster) {
     let node = workers.into_iter().min_by_key(|node| cluster.pods_on(node));
     let node = node.expect("a worker");
     attach_volume(cluster, node);
-    let remove = ["remove-node", node, "--yes", "--drain-timeout", "3"];
+    let remove = ["remove-node", node, "--yes", "--drain-timeout", "3s"];
     lab.kopsrun(&remove).says(
         2,
         &[
@@ -296,7 +303,7 @@ fn a_deletion_that_a_finalizer_holds(cluster: &KubeCluster) {
     finalizers(r#"["example.com/keep"]"#);
     cluster.0.succeed(&["node", "drain", "node6", "--yes"]);
     cluster.0.succeed(&["node", "uncordon", "node6"]);
-    let remove = ["remove-node", "node6", "--yes", "--drain-timeout", "2"];
+    let remove = ["remove-node", "node6", "--yes", "--drain-timeout", "2s"];
     let stuck = cluster.0.kopsrun(&remove);
     stuck.says(3, &["can't be undone and is waiting", "example.com/keep"]);
     assert!(cluster.cordoned("node6"));

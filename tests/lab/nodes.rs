@@ -386,7 +386,7 @@ fn a_control_plane_comes_and_goes(cluster: &KubeCluster) {
     };
     let control_planes = ["node1", "node2", "node3", "node9"];
     arrange(lab, &control_planes, &["node4", "node5", "node6"], &[]);
-    let add = ["add-node", "node9", "--yes", "--without-backup"];
+    let add = ["add-node", "node9", "--yes", "--skip-check=backup"];
     whenever_it_is_killed(
         lab,
         &add,
@@ -415,7 +415,7 @@ fn a_control_plane_comes_and_goes(cluster: &KubeCluster) {
         "node1",
         "--yes",
         "--force",
-        "--without-backup",
+        "--skip-check=backup",
     ];
     whenever_it_is_killed(
         lab,
@@ -430,7 +430,7 @@ fn a_control_plane_comes_and_goes(cluster: &KubeCluster) {
     voters(lab, "3 of 3 voters healthy");
     let unit = lab.sh("node2", "systemctl cat kube-apiserver");
     assert!(!unit.contains("10.99.0.11"), "{unit}");
-    lab.kopsrun(&["remove-node", "node2", "--yes", "--without-backup"])
+    lab.kopsrun(&["remove-node", "node2", "--yes", "--skip-check=backup"])
         .says(5, &["2 voters would be left"]);
     let keys = "grep -rls -e 'PRIVATE KEY' -e client-key-data /etc/ssl/etcd /etc/kubernetes /root/.kube; :";
     let left = lab.sh("node1", keys);
@@ -532,7 +532,7 @@ fn all_move(cluster: KubeCluster, workers: &[&str]) {
                 "--with",
                 new,
                 "--yes",
-                "--without-backup",
+                "--skip-check=backup",
             ]);
             println!("{old} by {new}: {:.0?}", ran.took);
             if index == 0 && with_keepalived {
@@ -588,8 +588,12 @@ fn operations_on_kubeadm_are_killed_after_each_step() {
     arrange(lab, &PLANES, &["node4"], &[]);
     killed("add-node node4", &PLANES, &["node4"]);
     arrange(lab, &four, &["node4"], &[]);
-    killed("add-node node5 --without-backup", &four, &["node4"]);
-    killed("remove-node node1 --without-backup", &four[1..], &["node4"]);
+    killed("add-node node5 --skip-check=backup", &four, &["node4"]);
+    killed(
+        "remove-node node1 --skip-check=backup",
+        &four[1..],
+        &["node4"],
+    );
     killed("certs renew", &four[1..], &["node4"]);
 }
 
@@ -619,7 +623,7 @@ fn the_only_holder_of_a_virtual_address_stays(lab: &TestLab) {
         "--with",
         "node7",
         "--yes",
-        "--without-backup",
+        "--skip-check=backup",
     ])
     .says(2, &["no node took over the virtual IP"]);
     lab.sh("node1", "systemctl is-active keepalived");

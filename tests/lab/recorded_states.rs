@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use std::fs;
 
 const PASSWORD: &str = "pods-have-passwords";
-const CONSENTS: &str = "--without-backup --force --delete-emptydir-data --allow-downtime";
+const CONSENTS: &str = "--skip-check=backup --force --delete-emptydir-data --skip-check=downtime";
 
 /// A pod that no controller brings back, and that has a secret in all the usual places.
 fn describe_bare_pod() -> String {
@@ -29,10 +29,10 @@ fn describe_bare_pod() -> String {
 /// The commands whose results a recording must give. node5 is an empty machine.
 const COMMANDS: [&str; 12] = [
     "remove-node node1 CONSENTS --plan",
-    "remove-node node3 --fenced CONSENTS --plan",
-    "remove-node node4 --fenced CONSENTS --plan",
+    "remove-node node3 --fenced node3 CONSENTS --plan",
+    "remove-node node4 --fenced node4 CONSENTS --plan",
     "node drain node4 --plan",
-    "replace-node node3 --without-backup --plan",
+    "replace-node node3 --skip-check=backup --plan",
     "replace-node node4 --plan",
     "replace-node node4 --in-place CONSENTS --plan",
     "add-node node5 --plan",

@@ -139,7 +139,10 @@ fn a_cluster_comes_back_on_new_machines() {
     );
 
     let done = restore(&lab, &set, &keys);
-    done.says(0, &["3 members with the same 5 keys", "restore commit"]);
+    done.says(
+        0,
+        &["3 members with the same 5 keys", "restore etcd --commit"],
+    );
     println!("restored on two new machines in {:?}", done.took);
     is_restored(&lab, &NODES, "new machines");
     let modes = "stat -c '%U %a' /var/lib/etcd /etc/ssl/etcd/ssl/member-node2-key.pem";
@@ -158,13 +161,13 @@ fn a_cluster_comes_back_on_new_machines() {
     let again = restore(&lab, &set, &["--rollback", "--plan"]);
     again.says(0, &["undone: 0 keys created, 0 changed, 0 deleted"]);
     assert!(!again.text().contains("at least"), "{again}");
-    lab.kopsrun(&["restore", "commit"])
+    lab.kopsrun(&["restore", "etcd", "--commit"])
         .says(5, &["not confirmed", "node1: /var/lib/etcd/member.before-"]);
-    lab.succeed(&["restore", "commit", "--yes"])
+    lab.succeed(&["restore", "etcd", "--commit", "--yes"])
         .says(0, &["removed node1"]);
     assert_eq!(lab.sh("node1", "ls /var/lib/etcd"), "member");
     // A member can be replaced afterwards as in any cluster.
-    lab.succeed(&["backup", "certs"]);
+    lab.succeed(&["backup", "create", "--only=certs"]);
 }
 
 /// KubeKey removes the data. Here, whatever state the cluster is in, nothing is begun from a set that isn't whole.
@@ -193,7 +196,10 @@ fn another_clusters_set_is_refused(lab: &TestLab, set: &str) {
     let mut recorded: Value = serde_json::from_str(&whole).expect("JSON");
     recorded["cluster"]["authorities"]["/etc/ssl/etcd/ssl/ca.pem"] = "0000".into();
     fs::write(&path, recorded.to_string()).expect("written");
-    restore(lab, set, &[]).says(5, &["is from another cluster", "--other-cluster"]);
+    restore(lab, set, &[]).says(
+        5,
+        &["is from another cluster", "--skip-check=cluster-identity"],
+    );
     fs::write(&path, whole).expect("written");
 }
 

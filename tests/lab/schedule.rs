@@ -1,6 +1,9 @@
 //! `kopsrun backup schedule` with a real systemd: kopsrun itself runs on a machine of the lab. Needs root and the lab.
 
-use crate::machines::{FinishedCommand, TestLab};
+use crate::healing::monitoring::LabPrograms;
+use crate::machines::{FinishedCommand, TestLab, finish, wait_for};
+use serde_json::Value;
+use std::time::Duration;
 
 /// The machine is its own controller and the only member.
 const INVENTORY: &str = "all:\n  children:\n    etcd:\n      hosts:\n        node1:\n          ansible_connection: local\n";
@@ -28,9 +31,9 @@ fn kubekey_never_runs_its_scheduled_backup() {
         INVENTORY.replace('\n', "\\n")
     ));
 
-    let add = "kopsrun backup schedule add etcd-backup -i /root/inventory.yml --drill --keep-last 2 --metrics /var/lib/metrics/kopsrun.prom \
+    let add = "kopsrun backup schedule add etcd-backup -i /root/inventory.yml --drill --keep last=2 --metrics /var/lib/metrics/kopsrun.prom \
         --ping file:///etc/hostname";
-    host(&format!("{add} --every 7h")).says(4, &["'7h' is not a valid interval"]);
+    host(&format!("{add} --every 7h")).says(4, &["a timer can't keep this interval"]);
     host(&format!("{} --every 6h", add.replace("etcd-backup", "a/b")))
         .says(4, &["is not a valid job name"]);
     host(&format!("{add} --cron '0 3 1 * 1'"))
@@ -76,7 +79,7 @@ fn kubekey_never_runs_its_scheduled_backup() {
     let before = well(installed);
     let hanging = add
         .replace("/etc/hostname", "/srv/pipe")
-        .replace("--keep-last 2", "--keep-last 1 --store /srv/sets");
+        .replace("--keep last=2", "--keep last=1 --store /srv/sets");
     well(&format!(
         "mkfifo /srv/pipe; {hanging} --every 1h >/dev/null 2>&1 & \
          until pgrep -x curl; do kill -0 $! || exit 1; sleep 0.1; done; kill -9 $!; systemctl stop 'kopsrun-*.service'"
@@ -93,24 +96,47 @@ fn kubekey_never_runs_its_scheduled_backup() {
     let metrics =
         well("cat /var/lib/metrics/kopsrun.prom; stat -c %a /var/lib/metrics/kopsrun.prom");
     assert!(
-        metrics.contains("kopsrun_backup_failures{job=\"etcd-backup\"} 0\n"),
+        metrics.contains("kopsrun_schedule_failures{schedule=\"etcd-backup\"} 0\n"),
         "{metrics}"
     );
     assert!(
         metrics.ends_with("644\n")
-            && !metrics.contains("last_verified_timestamp_seconds{job=\"etcd-backup\"} 0\n"),
+            && !metrics.contains("backup_verified_timestamp_seconds{schedule=\"etcd-backup\"} 0\n"),
         "{metrics}"
     );
     host("kopsrun backup schedule list").says(0, &["etcd-backup", "*-*-* 00/6:00:00", "cluster-"]);
 
-    // Nobody sleeps through a failure: the unit fails, and the file counts it.
+    // Nobody sleeps through a failure: the unit fails, the file counts it, and Prometheus alerts.
+    let _monitoring = start_monitoring(&lab);
+    wait_for_alerts(&lab, &[]);
     well("systemctl stop etcd");
     let failed = host("systemctl start kopsrun-etcd-backup.service");
     assert_ne!(failed.code, 0, "{failed}");
     host("kopsrun backup schedule run etcd-backup").says(2, &["etcd-backup failed: backup create"]);
     assert!(
-        well("cat /var/lib/metrics/kopsrun.prom").contains("failures{job=\"etcd-backup\"} 2\n")
+        well("cat /var/lib/metrics/kopsrun.prom")
+            .contains("kopsrun_schedule_failures{schedule=\"etcd-backup\"} 2\n")
     );
+    wait_for_alerts(&lab, &["ScheduleFails firing"]);
+    well(
+        "sed -i -E 's/(\"succeeded\": \")[0-9]{4}/\\12020/' /root/.local/state/kopsrun/schedules/etcd-backup.history",
+    );
+    host("kopsrun backup schedule run etcd-backup").says(2, &[]);
+    wait_for_alerts(&lab, &["BackupIsOld firing", "ScheduleFails firing"]);
+    // It fires after ten minutes.
+    well("rm /var/lib/metrics/kopsrun.prom");
+    wait_for_alerts(&lab, &["BackupIsMissing pending"]);
+    // The monitor hears of a failure at once. This address has no file, so the request shows.
+    let failing = add
+        .replace("etcd-backup", "pinged")
+        .replace("kopsrun.prom", "pinged.txt");
+    well(&format!(
+        "{failing} --every 6h --print cron --ping-failure file:///srv/failure"
+    ));
+    host("kopsrun backup schedule run pinged")
+        .says(2, &["pinged failed", "the ping failed", "/srv/failure"]);
+    well("kopsrun backup schedule remove pinged");
+
     // A store that fails makes the run fail; the set is there, and proven.
     well("systemctl start etcd; mv /srv/sets /srv/away");
     host("kopsrun backup schedule run etcd-backup").says(
@@ -135,6 +161,64 @@ fn kubekey_never_runs_its_scheduled_backup() {
     // A store that is mounted in the place of the default directory stays foreign.
     host("rm /srv/sets/*/*.sig; mount --bind /srv/sets /root/.local/state/kopsrun/backups && kopsrun backup list")
         .says(2, &["it is not signed"]);
+}
+
+/// Starts node_exporter for the machine's metrics file, and Prometheus with the shipped alerts.
+fn start_monitoring(lab: &TestLab) -> LabPrograms {
+    let rules = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/docs/monitoring/backup-alerts.yml"
+    );
+    let settings = format!(
+        "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\nrule_files: [{rules}]\n\
+         scrape_configs: [{{job_name: node, static_configs: [{{targets: ['127.0.0.1:9100']}}]}}]\n"
+    );
+    lab.write("prometheus.yml", &settings);
+
+    let directory = lab.disk("node1").join("var/lib/metrics");
+    let directory = format!("--collector.textfile.directory={}", directory.display());
+    let mut programs = LabPrograms::default();
+    let exporter = [
+        "--collector.disable-defaults",
+        "--collector.textfile",
+        &directory,
+    ];
+    programs.start(lab, "prometheus-node-exporter", &exporter);
+    let prometheus = ["--config.file=prometheus.yml", "--storage.tsdb.path=series"];
+    programs.start(lab, "prometheus", &prometheus);
+
+    wait_for(
+        "Prometheus has the timer's metrics",
+        PROMETHEUS_LIMIT,
+        || ask_prometheus(lab, "query?query=kopsrun_schedule_failures").contains("etcd-backup"),
+    );
+    programs
+}
+
+const PROMETHEUS_LIMIT: Duration = Duration::from_secs(120);
+
+fn ask_prometheus(lab: &TestLab, path: &str) -> String {
+    let url = format!("http://127.0.0.1:9090/api/v1/{path}");
+    finish(lab.inside("curl").args(["-sS", &url])).stdout
+}
+
+/// Waits until Prometheus has exactly these alerts, each as `NAME STATE`, sorted.
+fn wait_for_alerts(lab: &TestLab, expected: &[&str]) {
+    wait_for(
+        &format!("the alerts {expected:?}"),
+        PROMETHEUS_LIMIT,
+        || {
+            let answer: Value = serde_json::from_str(&ask_prometheus(lab, "alerts")).expect("JSON");
+            let alerts = answer["data"]["alerts"].as_array().expect("alerts").iter();
+            let describe =
+                |alert: &Value| format!("{} {}", alert["labels"]["alertname"], alert["state"]);
+            let mut alerts: Vec<_> = alerts
+                .map(|alert| describe(alert).replace('"', ""))
+                .collect();
+            alerts.sort();
+            alerts == expected
+        },
+    );
 }
 
 /// `ops` logs in to its own machine over SSH, with a key that root doesn't have.

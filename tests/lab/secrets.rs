@@ -284,7 +284,11 @@ fn secrets_are_nowhere_to_be_found() {
         let id = run.file_name().expect("a name").to_str().expect("an id");
         let (html, markdown) = (format!("{id}.html"), format!("{id}.md"));
         for file in [&html, &markdown] {
-            assert_eq!(lab.bare(&["runs", "report", id, "--to", file]).code, 0);
+            assert_eq!(
+                lab.bare(&["runs", "report", id, "--output-file", file])
+                    .code,
+                0
+            );
         }
         said.push(lab.bare(&["runs", "show", id, "-vvv"]));
     }
@@ -369,7 +373,7 @@ fn a_kill_leaves_no_plain_text_on_the_controller() {
     let drill = [
         "backup",
         "drill",
-        "--etcd-only",
+        "--depth=etcd",
         "--programs",
         programs.trim(),
     ];
@@ -387,7 +391,7 @@ fn a_kill_leaves_no_plain_text_on_the_controller() {
     lab.succeed(&rotate);
 
     // The search does find what is there.
-    lab.succeed(&["etcd", "snapshot", "--plain"]);
+    lab.succeed(&["backup", "create", "--only=etcd", "--plain"]);
     assert_ne!(secrets.below(lab.home(), &[]), []);
 }
 

@@ -1,4 +1,4 @@
-//! `kopsrun etcd snapshot` and `backup verify` against real etcd on real machines, with etcdutl as the judge. Needs root and
+//! `kopsrun backup create --only etcd` and `backup drill --depth=checksums` against real etcd on real machines, with etcdutl as the judge. Needs root and
 //! the lab.
 
 use crate::machines::{TestLab, finish};
@@ -67,7 +67,7 @@ fn etcdutl_agrees(lab: &TestLab, file: &Path, recorded: &SnapshotManifest) {
 fn a_snapshot_is_what_etcd_says(version: &str) {
     let lab = TestLab::with_etcd(&format!("snapshot{version}"), version);
     fill(&lab);
-    let taken = lab.succeed(&["etcd", "snapshot", "--plain"]);
+    let taken = lab.succeed(&["backup", "create", "--only=etcd", "--plain"]);
     taken.says(0, &[&format!("{LIVE} keys at revision"), "intact"]);
     let sets = snapshots(&lab);
     let (recorded, file) = of(&sets[0]);
@@ -84,7 +84,8 @@ fn a_snapshot_is_what_etcd_says(version: &str) {
     let status: Value = serde_json::from_str(&status.stdout).expect("JSON");
     let leader = status["view"]["leader"].as_str().expect("a leader");
     assert_ne!(recorded.member_id, leader);
-    lab.succeed(&["backup", "verify"]).says(0, &["intact"]);
+    lab.succeed(&["backup", "drill", "--depth=checksums"])
+        .says(0, &["intact"]);
     lab.succeed(&["backup", "list"])
         .says(0, &[&sets[0].manifest.set]);
 
@@ -113,7 +114,7 @@ fn a_snapshot_of_3_5_is_what_etcd_says() {
 fn kubeone_leaves_half_a_snapshot_under_its_name(lab: &TestLab) {
     for after in [0, 3, 10, 30] {
         let before = snapshots(lab).len();
-        let mut child = lab.start(&["etcd", "snapshot"]);
+        let mut child = lab.start(&["backup", "create", "--only=etcd"]);
         let begun = || {
             let entries = fs::read_dir(backups(lab)).expect("sets").flatten();
             entries
@@ -127,17 +128,18 @@ fn kubeone_leaves_half_a_snapshot_under_its_name(lab: &TestLab) {
         child.kill().expect("SIGKILL");
         child.wait().expect("it ends");
         assert!(snapshots(lab).len() <= before + 1);
-        lab.succeed(&["backup", "verify"]).says(0, &["intact"]);
+        lab.succeed(&["backup", "drill", "--depth=checksums"])
+            .says(0, &["intact"]);
     }
 }
 
-/// One flipped byte, a cut, another snapshot's bytes: each is told by `backup verify`. RKE calls a snapshot sound that is equal
+/// One flipped byte, a cut, another snapshot's bytes: each is told by `backup drill --depth=checksums`. RKE calls a snapshot sound that is equal
 /// on all hosts.
 fn damage_is_found(lab: &TestLab, file: &Path) {
     let whole = fs::read(file).expect("the snapshot");
     let spoiled = |bytes: &[u8], words: &[&str]| {
         fs::write(file, bytes).expect("written");
-        lab.kopsrun(&["backup", "verify"])
+        lab.kopsrun(&["backup", "drill", "--depth=checksums"])
             .says(2, &[&["DAMAGED"], words].concat());
     };
     let mut flipped = whole.clone();
@@ -152,7 +154,8 @@ fn damage_is_found(lab: &TestLab, file: &Path) {
     spoiled(&sealed(cut.to_vec()), &["data is missing"]);
     any_byte_is_harmless(&whole[..whole.len() - 32]);
     fs::write(file, &whole).expect("written");
-    lab.succeed(&["backup", "verify"]).says(0, &["intact"]);
+    lab.succeed(&["backup", "drill", "--depth=checksums"])
+        .says(0, &["intact"]);
 }
 
 fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
@@ -197,14 +200,14 @@ fn any_byte_is_harmless(store: &[u8]) {
 fn a_survivor_is_still_worth_a_snapshot(lab: &TestLab) {
     lab.sh("node2", "systemctl stop etcd");
     lab.sh("node3", "systemctl stop etcd");
-    lab.succeed(&["etcd", "snapshot"]).says(
+    lab.succeed(&["backup", "create", "--only=etcd"]).says(
         0,
         &["quorum is lost", "may be missing", &format!("{LIVE} keys")],
     );
     let set = snapshots(lab).pop().expect("a set");
     assert!(of(&set).0.without_majority && set.manifest.encryption().is_some());
     lab.sh("node1", "systemctl stop etcd");
-    lab.kopsrun(&["etcd", "snapshot"])
+    lab.kopsrun(&["backup", "create", "--only=etcd"])
         .says(2, &["no connection"]);
     for host in ["node1", "node2", "node3"] {
         lab.sh(host, "systemctl start --no-block etcd");
@@ -231,7 +234,7 @@ fn writes_go_on_meanwhile(lab: &TestLab) {
             }
         });
         for _ in 0..3 {
-            lab.succeed(&["etcd", "snapshot", "--plain"]);
+            lab.succeed(&["backup", "create", "--only=etcd", "--plain"]);
             let sets = snapshots(lab);
             let (recorded, file) = of(sets.last().expect("a set"));
             assert!(recorded.summary.revision >= recorded.revision_before);

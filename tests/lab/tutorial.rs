@@ -8,64 +8,10 @@
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::machines::kubernetes::{KubeCluster, NEW, NODES, PLANES};
 use crate::machines::{TestLab, finish};
-use fancy_regex::Regex;
+use crate::transcripts::{ShownCommand, fits, typed};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-
-/// A command of the tutorial, and the lines that follow it there.
-#[derive(Debug, Default)]
-struct TutorialCommand {
-    command: String,
-    printed: Vec<String>,
-}
-
-fn typed(page: &str) -> Vec<TutorialCommand> {
-    let mut all: Vec<TutorialCommand> = Vec::new();
-    let blocks = page.split("```console\n").skip(1);
-    let lines = blocks.flat_map(|block| block.lines().take_while(|line| *line != "```"));
-    for line in lines {
-        if let Some(command) = line.strip_prefix("$ ") {
-            all.push(TutorialCommand {
-                command: command.to_owned(),
-                ..TutorialCommand::default()
-            });
-            continue;
-        }
-        let last = all.last_mut().expect("a block begins with a command");
-        match line.strip_prefix("> ") {
-            Some(more) => last.command += &format!("\n{more}"),
-            None => last.printed.push(line.to_owned()),
-        }
-    }
-    all
-}
-
-/// Without what differs from run to run: ids, numbers, and how wide columns are.
-fn shape(line: &str) -> String {
-    let ids = Regex::new(r"\b[0-9a-f]{13,16}\b").expect("an expression");
-    let numbers = Regex::new(r"\d+").expect("an expression");
-    let line = ids.replace_all(line, "ID");
-    let line = numbers.replace_all(&line, "0");
-    line.split_whitespace().collect::<Vec<_>>().join(" ")
-}
-
-/// The lines are there in this order; `…` is anything.
-fn fits(printed: &[String], output: &str) -> bool {
-    let output = output.lines().map(shape).collect::<Vec<_>>();
-    let mut rest = output.iter();
-    printed.iter().filter(|line| *line != "…").all(|line| {
-        let line = shape(line);
-        let (begin, end) = line.split_once('…').unwrap_or((&line, ""));
-        rest.any(|found| {
-            if line.contains('…') {
-                found.starts_with(begin.trim_end()) && found.ends_with(end)
-            } else {
-                *found == line
-            }
-        })
-    })
-}
 
 /// The package, made of the program under test; its files are unpacked below `into`.
 fn package(into: &Path) -> PathBuf {
@@ -143,7 +89,7 @@ fn a_stranger_installs_the_package_and_follows_the_tutorial() {
     let path = std::env::var("PATH").unwrap_or_default();
     let path = format!("{}/usr/bin:{path}", lab.home().display());
     let mut inside = false;
-    for TutorialCommand { command, printed } in typed {
+    for ShownCommand { command, printed } in typed {
         match command.as_str() {
             "kopsrun util lab in bash" => inside = true,
             "exit" => inside = false,
@@ -185,7 +131,7 @@ fn a_dead_node_of_kubespray_is_replaced_as_its_page_says() {
         .expect("a page");
     let (before, after) = page.split_once("## 3. Get a machine").expect("a chapter");
     let follow = |lab: &TestLab, text: &str| {
-        for TutorialCommand { command, printed } in typed(text) {
+        for ShownCommand { command, printed } in typed(text) {
             let words = host::words::split(&command).expect("a command");
             let ran = lab.bare(&Vec::from_iter(words[1..].iter().map(String::as_str)));
             assert!(
@@ -288,23 +234,4 @@ fn each_package_replaces_a_member_from_an_empty_controller() {
             "{file}"
         );
     }
-}
-
-#[test]
-fn what_is_printed_is_compared_without_its_numbers() {
-    let output = "etcd1  0f0e61bcf4f94fc2  healthy  voter\n\n3 of 3 voters\n";
-    let fits = |lines: &[&str]| {
-        fits(
-            &lines.iter().map(|l| (*l).to_owned()).collect::<Vec<_>>(),
-            output,
-        )
-    };
-    assert!(fits(&[
-        "etcd1 4e08c1c3afdf8880 healthy voter",
-        "…",
-        "2 of 3 voters"
-    ]));
-    assert!(fits(&["etcd1 … voter"]));
-    assert!(!fits(&["3 of 3 voters", "etcd1 … voter"]));
-    assert!(!fits(&["etcd1 … leader"]));
 }

@@ -84,7 +84,7 @@ fn six_nodes_are_upgraded_while_a_service_and_a_writer_go_on() {
 
     assert_eq!(cluster.kubelets(), [NEW; 6].join(" "));
     cluster.nobody_is_held();
-    lab.kopsrun(&upgrade(&["--without-backup"]))
+    lab.kopsrun(&upgrade(&["--skip-check=backup"]))
         .says(0, &["all selected nodes already run this version"]);
     ClusterCheck::new(&cluster, &PLANES, &NODES).assert_healthy("an upgrade");
 }
@@ -108,8 +108,8 @@ fn a_slow_worker_does_not_hold_up_the_others() {
     );
     lab.write("after.yml", "- file: {path: /root/after, state: touch}");
     lab.kopsrun(&upgrade(&[
-        "--without-backup",
-        "--without-trial",
+        "--skip-check=backup",
+        "--skip-check=trial-start",
         "--max-unavailable=2",
         "--before-node=before.yml",
         "--after-node=after.yml",
@@ -151,8 +151,8 @@ fn a_worker_that_fails_after_its_upgrade_stops_the_others() {
 ",
     );
     lab.kopsrun(&upgrade(&[
-        "--without-backup",
-        "--without-trial",
+        "--skip-check=backup",
+        "--skip-check=trial-start",
         "--max-unavailable=2",
         "--after-node=after.yml",
     ]))
@@ -174,12 +174,12 @@ fn what_would_break_is_refused(cluster: &KubeCluster) {
         .says(5, &["one minor version at a time", "--via v1.34.N"]);
     lab.kopsrun(&upgrade(&[])).says(
         5,
-        &["no verified backup of this cluster", "--without-backup"],
+        &["no verified backup of this cluster", "--skip-check=backup"],
     );
     lab.succeed(&["backup", "create"]);
     lab.kopsrun(&upgrade(&[]))
         .says(5, &["no verified backup of this cluster"]);
-    lab.succeed(&["backup", "drill", "--etcd-only"]);
+    lab.succeed(&["backup", "drill", "--depth=etcd"]);
     // kured restarts a machine.
     cluster.apply(r#"
 apiVersion: apps/v1
@@ -194,8 +194,10 @@ spec:
     metadata: {labels: {app: kured}}
     spec: {nodeSelector: {none: here}, containers: [{name: kured, image: lab/idle:1}]}
 "#);
-    lab.kopsrun(&upgrade(&[]))
-        .says(5, &["kured is rebooting node6", "--despite-others"]);
+    lab.kopsrun(&upgrade(&[])).says(
+        5,
+        &["kured is rebooting node6", "--skip-check=other-operators"],
+    );
     cluster.kubectl(&["delete", "daemonset", "kured", "-n", "kube-system"]);
 }
 
@@ -254,7 +256,7 @@ fn control_planes_whenever_kopsrun_is_killed(cluster: &KubeCluster, first: &str)
 fn a_blocked_budget_leaves_the_node_in_service(cluster: &KubeCluster) {
     cluster.all_available();
     cluster.must_be_there(3);
-    let ran = cluster.0.kopsrun(&upgrade(&["--drain-timeout", "2"]));
+    let ran = cluster.0.kopsrun(&upgrade(&["--drain-timeout", "2s"]));
     ran.says(
         2,
         &[
@@ -286,13 +288,21 @@ fn a_node_that_never_gets_ready_goes_back(cluster: &KubeCluster) {
         3,
         &[
             "node4 isn't healthy after 4 s",
-            "kopsrun upgrade --back --to v1.33.4 --limit node4",
+            "kopsrun upgrade --rollback --to v1.33.4 --limit node4",
         ],
     );
     assert!(cluster.cordoned("node4"), "nothing is to run there");
     lab.sh("node4", "mv /root/node4.conf /etc/kubernetes/kubelet.conf");
     let back = [
-        "upgrade", "--back", "--to", OLD, "--limit", "node4", "--yes", "--soak", "0",
+        "upgrade",
+        "--rollback",
+        "--to",
+        OLD,
+        "--limit",
+        "node4",
+        "--yes",
+        "--soak",
+        "0",
     ];
     lab.kopsrun(&back).says(0, &["v1.33.4 runs on 1 node,"]);
     // A version that it never had is missed before the drain.
@@ -309,7 +319,7 @@ pub fn locked_feature_gate_stops_the_upgrade(lab: &TestLab, host: &str) {
     );
     lab.sh(host, &format!(r"cp {config} /root/kubelet.yaml; printf 'featureGates:\n  NodeSwap: false\n' >>{config}"));
 
-    lab.kopsrun(&upgrade(&["--without-backup", "--discard-edits"]))
+    lab.kopsrun(&upgrade(&["--skip-check=backup", "--discard-edits"]))
         .says(2, &[host, "cannot set feature gate NodeSwap to false"]);
 
     let nodes = lab.run(&["kubectl", "get", "nodes"]);

@@ -151,7 +151,7 @@ fn services_go_from_1_33_to_1_37_while_a_writer_goes_on() {
         &b,
         "--yes",
         "--soak=0",
-        "--without-backup",
+        "--skip-check=backup",
     ];
     lab.kopsrun(&[&upgrade[..], &["--window=01:00-01:00"]].concat())
         .says(2, &["the maintenance window is closed"]);
@@ -231,7 +231,7 @@ fn kubeadm_goes_from_1_33_to_1_36() {
         &image,
         "--yes",
         "--soak=0",
-        "--without-backup",
+        "--skip-check=backup",
     ];
 
     let plan = lab.succeed(&[&upgrade[..], &["--plan"]].concat()).stdout;

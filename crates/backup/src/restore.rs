@@ -55,7 +55,7 @@ pub fn same_authorities(
                 ),
                 hints: vec![
                     "these certificates would cut the node off from the cluster; find the right set for --set: kopsrun backup list".to_owned(),
-                    "to restore this CA on purpose: --force-ca".to_owned(),
+                    "to restore this CA on purpose: --skip-check=ca".to_owned(),
                 ],
             });
         }

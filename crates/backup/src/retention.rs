@@ -5,6 +5,8 @@ use jiff::Timestamp;
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
 
 /// The number of sets to keep for each reason. Periods without a set aren't counted. Days begin at
 /// midnight UTC, and weeks on Monday.
@@ -18,6 +20,61 @@ pub struct RetentionPolicy {
     /// The number of newest verified sets that are always kept. If there are fewer, no set is
     /// removed.
     pub verified: usize,
+}
+
+impl FromStr for RetentionPolicy {
+    type Err = String;
+
+    /// Parses counts such as `last=3,daily=14`. A count alone means `last`. One verified set is kept
+    /// unless the text says otherwise.
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut policy = Self {
+            verified: 1,
+            ..Self::default()
+        };
+
+        let mut names = BTreeSet::new();
+        for part in text.split(',') {
+            let (name, count) = part.split_once('=').unwrap_or(("last", part));
+            let field = match name {
+                "last" => &mut policy.last,
+                "hourly" => &mut policy.hourly,
+                "daily" => &mut policy.daily,
+                "weekly" => &mut policy.weekly,
+                "monthly" => &mut policy.monthly,
+                VERIFIED => &mut policy.verified,
+                _ => {
+                    return Err(format!(
+                        "'{name}' is none of last, hourly, daily, weekly, monthly and verified"
+                    ));
+                }
+            };
+            *field = count
+                .parse()
+                .map_err(|_| "expected numbers of sets, such as last=3,daily=14")?;
+            if !names.insert(name) {
+                return Err(format!("{name} is given twice"));
+            }
+        }
+        Ok(policy)
+    }
+}
+
+impl fmt::Display for RetentionPolicy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            last,
+            hourly,
+            daily,
+            weekly,
+            monthly,
+            verified,
+        } = self;
+        write!(
+            f,
+            "last={last},hourly={hourly},daily={daily},weekly={weekly},monthly={monthly},verified={verified}"
+        )
+    }
 }
 
 /// The properties of a set that the retention policy depends on.
@@ -145,6 +202,16 @@ mod tests {
             verified,
             complete: true,
             ours: true,
+        }
+    }
+
+    #[test]
+    fn a_policy_is_read_as_it_is_written() {
+        let policy: RetentionPolicy = "3,daily=14".parse().expect("a policy");
+        assert_eq!((policy.last, policy.daily, policy.verified), (3, 14, 1));
+        assert_eq!(policy.to_string().parse(), Ok(policy));
+        for wrong in ["", "7d", "yearly=1", "daily=-1", "daily=1,daily=2"] {
+            assert!(wrong.parse::<RetentionPolicy>().is_err(), "{wrong}");
         }
     }
 

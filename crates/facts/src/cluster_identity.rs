@@ -131,7 +131,10 @@ pub async fn check_known_data(
     let purpose = "only if you want to keep the running cluster instead of the old one";
     Err(OperationError::new(why)
         .hint(suggest_command("get the old data back", "kopsrun recover"))
-        .hint(suggest_command(purpose, "kopsrun backup create").words("--other-cluster")))
+        .hint(
+            suggest_command(purpose, "kopsrun backup create")
+                .words("--skip-check=cluster-identity"),
+        ))
 }
 
 /// Deletes the records because of which [`check_known_data`] would refuse.

@@ -102,7 +102,7 @@ pub fn refuse(at_work: &[String], agreed: bool) -> Result<(), OperationError> {
     let failure = OperationError::new(format!("other maintenance may be in progress: {all}"));
     Err(failure.hint(suggest_options(
         "wait until it has finished; or, to continue anyway",
-        "--despite-others",
+        "--skip-check=other-operators",
     )))
 }
 

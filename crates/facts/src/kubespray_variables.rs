@@ -165,8 +165,8 @@ mod tests {
     #[test]
     fn every_variable_that_counts_as_read_is_documented() {
         let docs = [
-            include_str!("../../../docs/apply.md"),
-            include_str!("../../../docs/settings.md"),
+            include_str!("../../../docs/apply-reference.md"),
+            include_str!("../../../docs/settings-reference.md"),
         ]
         .concat();
         for name in OF_CLUSTER

@@ -7,6 +7,7 @@ use kopsrun_backup::KnownCluster;
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::suggest_command;
+use kopsrun_step_engine::hint::suggest_options;
 use std::time::Duration;
 
 /// The default for the maximum age of the backup.
@@ -73,13 +74,14 @@ pub fn require_recent(
         ),
     };
 
-    let older = if verified.is_some() {
-        "or accept an older backup with --backup-age 48h, "
-    } else {
-        ""
+    let older = suggest_options("or accept an older backup", "--backup-age 48h");
+    let refusal = match verified {
+        Some(_) => refusal.hint(older),
+        None => refusal,
     };
-    Err(refusal.hint(format!(
-        "{older}or continue without one with --without-backup"
+    Err(refusal.hint(suggest_options(
+        "or continue without one",
+        "--skip-check=backup",
     )))
 }
 

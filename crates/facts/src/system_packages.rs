@@ -33,7 +33,7 @@ pub struct SystemState {
     pub updates: Vec<PackageUpdate>,
     /// Packages whose update is left out.
     pub kept: Vec<String>,
-    /// The packages named in `--packages` that are installed on the host.
+    /// The packages named in `--package` that are installed on the host.
     pub has: Vec<String>,
     pub boot_id: String,
     pub wants_reboot: bool,
@@ -119,7 +119,7 @@ impl HostPackages {
         Ok(state)
     }
 
-    /// Returns true if this update is installed only when `--packages` names the package.
+    /// Returns true if this update is installed only when `--package` names the package.
     fn is_left_out(&self, package: &str, from: &str, to: &str) -> bool {
         let name = package.split(['.', ':']).next().unwrap_or_default();
         // containerd 2 doesn't accept all settings of containerd 1.

@@ -9,7 +9,7 @@ pub const PLANES: [&str; 3] = ["node1", "node2", "node3"];
 pub const WORKERS: [&str; 2] = ["node4", "node5"];
 const MOST_HINTS: usize = 5;
 /// With these, the operator has agreed to lose pods.
-const CONSENT: [&str; 2] = ["--allow-downtime", "--abandon-volumes"];
+const CONSENT: [&str; 2] = ["--skip-check=downtime", "--abandon-volumes"];
 /// They change nothing, so they lead nowhere by themselves.
 const READ_ONLY: [&str; 6] = ["status", "doctor", "runs", "list", "exec", "--plan"];
 
@@ -63,7 +63,7 @@ const COMMANDS: [&str; 17] = [
     "replace-node WORKER --in-place",
     "certs rotate",
     "certs rotate --commit",
-    "certs rotate --back",
+    "certs rotate --rollback",
     "apply",
 ];
 

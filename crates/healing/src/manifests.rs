@@ -334,7 +334,7 @@ fn own_rules(settings: &HealSettings, wanted: &DeploymentOptions) -> Vec<Value> 
 fn workload(settings: &HealSettings, wanted: &DeploymentOptions, meta: &Value) -> Value {
     let mut args = vec!["heal"];
     if wanted.agent {
-        args.push("agent");
+        args.push("--node=$(KOPSRUN_NODE)");
     }
     args.extend(["--config", "/etc/kopsrun/heal.yml"]);
 

@@ -217,7 +217,7 @@ impl Reporter {
         )
     }
 
-    /// Writes each changed node state to the audit log, for `heal simulate`.
+    /// Writes each changed node state to the audit log, for `heal --history`.
     fn remember(&self, observations: &[NodeObservation]) {
         if self.audit.is_none() {
             return;

@@ -179,6 +179,9 @@ pub enum RunEvent {
         /// Facts that the plan rests on and warnings, one sentence each.
         #[serde(default)]
         notes: Vec<String>,
+        /// Further facts, which are shown only on request.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        details: Vec<String>,
         steps: Vec<PlannedStep>,
     },
     StepStarted {

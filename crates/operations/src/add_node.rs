@@ -141,10 +141,8 @@ impl Operation for AddOptions {
                 MemberParts::default(),
             ),
         };
-        Ok(OperationPlan::new(
-            title,
-            order_steps(&nodes.unwrap_or_default(), &member),
-        ))
+        let part = order_steps(&nodes.unwrap_or_default(), &member);
+        Ok(OperationPlan::new(title, part.with_time(3)))
     }
 
     async fn report(

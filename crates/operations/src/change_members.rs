@@ -5,6 +5,7 @@ use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::etcd::status::{self, EtcdAccess};
 use kopsrun_journal::RunEnd;
 use kopsrun_state::{ClusterState, PlanResult, StateReader};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use kopsrun_step_engine::step::StepDefinition;
@@ -69,7 +70,11 @@ impl Operation for MemberChange {
         let step = StepDefinition::once("change-etcd", CheckedChange::run)
             .title(self.title())
             .sentence("check the quorum rules again, then make the change");
-        let part = PlanPart::new(facts.notes.clone(), vec![step.bind_context(facts)]);
+        let mut part = PlanPart::new(facts.notes.clone(), vec![step.bind_context(facts)]);
+        if matches!(self, Self::Defragment { .. } | Self::Reclaim {}) {
+            let pause = "a member does not answer while it is defragmented";
+            part.notes.push(PlanImpact::Downtime.describe(pause));
+        }
         Ok(OperationPlan::new(self.title(), part))
     }
 

@@ -236,7 +236,7 @@ pub(crate) async fn preview<O: Operation>(
 fn show_plan<O: Operation>(
     cx: &RunContext,
     plan: &OperationPlan,
-    last_notes: Vec<String>,
+    routes: Vec<String>,
 ) -> Result<(), OperationStop> {
     if plan.title.is_empty() {
         return Ok(());
@@ -245,11 +245,11 @@ fn show_plan<O: Operation>(
     if changes_hosts::<O>(plan) {
         notes.extend(playbook_path::plan_notes(&cx.site, &cx.run)?);
     }
-    notes.extend(last_notes);
 
     Ok(cx.emit_synced(RunEvent::Plan {
         title: plan.title.clone(),
         notes,
+        details: [plan.part.details.clone(), routes].concat(),
         steps: plan.part.planned.clone(),
     })?)
 }

@@ -12,6 +12,7 @@ use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_facts::node;
 use kopsrun_journal::{FileLock, LockHolder, RunEnd};
 use kopsrun_state::{ClusterHost, ClusterState, PlanChecks, PlanResult};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::hooks::HookFiles;
@@ -254,12 +255,15 @@ impl Operation for ControlPlaneMove<'_> {
         let key = key.map_or_else(PlanPart::default, host_key::UnconfirmedKey::plan_part);
         let mut notes = facts.notes.clone();
         notes.retain(|note| !key.notes.contains(note));
+        // The preview has the time of the addition alone.
+        notes.retain(|note| !matches!(PlanImpact::split_note(note), Some((PlanImpact::Time, _))));
+        notes.push(PlanImpact::Drain.describe(old));
         let part = PlanPart::from_notes(notes)
             .followed_by(key)
             .ends_with(addition)
             .ends_with(Some(removal));
         let title = format!("Replace {old} with {new}");
-        Ok(OperationPlan::new(title, part))
+        Ok(OperationPlan::new(title, part.with_time(5)))
     }
 
     async fn report(

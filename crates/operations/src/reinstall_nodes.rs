@@ -90,7 +90,10 @@ impl Operation for ReinstallOptions {
         }
         steps.push(start.bind_context(facts));
         let title = format!("Install the control plane from {}", self.set);
-        Ok(OperationPlan::new(title, PlanPart::new(notes, steps)))
+        Ok(OperationPlan::new(
+            title,
+            PlanPart::new(notes, steps).with_time(5),
+        ))
     }
 
     async fn report(

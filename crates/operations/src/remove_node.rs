@@ -50,7 +50,7 @@ impl Operation for RemoveOptions {
             RemoveGoal::Drain => format!("Drain {}", facts.node_name()),
             RemoveGoal::Remove => format!("Remove the node {}", facts.node_name()),
         };
-        Ok(OperationPlan::new(title, facts.plan_part()))
+        Ok(OperationPlan::new(title, facts.plan_part().with_time(2)))
     }
 
     async fn report(

@@ -3,6 +3,7 @@
 use crate::Operation;
 use kopsrun_facts::connections::RunConnections;
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use kopsrun_step_engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
 use kopsrun_steps::update_apiservers::UpdateApiServers;
@@ -46,7 +47,9 @@ impl Operation for EtcdServersOptions {
     }
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
-        let part = PlanPart::from_steps([facts.clone().step()]);
+        let part = PlanPart::from_steps([facts.clone().step()])
+            .with_notes([PlanImpact::Restart.describe("the API servers, one at a time")])
+            .with_time(3);
         Ok(OperationPlan::new(
             "Give the API servers the current etcd members",
             part,

@@ -1,5 +1,5 @@
 //! `certs check NODE` checks that a node's certificates are valid for its addresses, before the
-//! node is replaced. `certs diff` shows which certificate files have changed since a backup.
+//! node is replaced. `backup diff --only certs` shows which certificate files have changed since a backup.
 
 use constcat::concat;
 use futures::future::join_all;
@@ -203,7 +203,7 @@ pub struct FileDifference {
     pub what: Vec<String>,
 }
 
-/// The result of `certs diff`.
+/// The result of `backup diff --only certs`.
 #[derive(Debug, Clone, Serialize)]
 pub struct BackupComparison {
     pub set: String,

@@ -271,9 +271,10 @@ mod tests {
         for text in [
             include_str!("../../../docs/monitoring/grafana.json"),
             include_str!("../../../docs/monitoring/alerts.yml"),
+            include_str!("../../../docs/monitoring/backup-alerts.yml"),
         ] {
             let used = names(text);
-            assert!(used.len() > 4, "{used:?}");
+            assert!(used.len() > 3, "{used:?}");
             for name in used {
                 let short = format!("\"{}\"", name.trim_start_matches("kopsrun_"));
                 assert!(source.contains(&short), "{name}");

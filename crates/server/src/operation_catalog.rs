@@ -39,7 +39,7 @@ pub enum FieldKind {
     Limit,
     /// `v1.34.2`
     Version,
-    /// `--fenced`, where it is on.
+    /// `--in-place`, where it is on.
     Flag,
     /// A number of days.
     Days,
@@ -127,7 +127,7 @@ const KNOWN: &[BuiltinOperation] = &[
                 false,
             ),
             (
-                "unverified",
+                "skip-verification",
                 "Allow a backup that is not verified",
                 FieldKind::Flag,
                 false,
@@ -149,7 +149,7 @@ const KNOWN: &[BuiltinOperation] = &[
                 false,
             ),
             (
-                "allow-downtime",
+                "skip-downtime",
                 "Also evict pods that can't start again elsewhere (they stay Pending)",
                 FieldKind::Flag,
                 false,
@@ -313,7 +313,7 @@ const KNOWN: &[BuiltinOperation] = &[
         name: "revert-rotation",
         title: "Take the rotation back",
         about: "Returns to the old keys, and drops the new ones.",
-        words: &["certs", "rotate", "--back"],
+        words: &["certs", "rotate", "--rollback"],
         fields: &[],
         plans: true,
     },
@@ -411,7 +411,16 @@ impl OperationForm {
                     return Err(format!("the inventory has no host '{value}'"));
                 }
                 FieldKind::Flag => match value {
-                    "on" | "true" => Some(format!("--{name}")),
+                    "on" | "true" => Some(match name {
+                        "fenced" => format!(
+                            "--fenced={}",
+                            values.get("node").map_or("", |node| node.trim())
+                        ),
+                        _ if name.starts_with("skip-") => {
+                            name.replacen("skip-", "--skip-check=", 1)
+                        }
+                        _ => format!("--{name}"),
+                    }),
                     "off" | "false" => None,
                     _ => return Err(format!("{name} must be true or false, not '{value}'")),
                 },
@@ -419,7 +428,7 @@ impl OperationForm {
                 FieldKind::Version => {
                     return Err(format!("'{value}' is not a version like v1.34.2"));
                 }
-                FieldKind::Days if value.parse::<u16>().is_ok() => Some(option),
+                FieldKind::Days if value.parse::<u16>().is_ok() => Some(format!("{option}d")),
                 FieldKind::Days => return Err(format!("'{value}' is not a number of days")),
                 FieldKind::BackupSet if is_set_name(value) => Some(value.to_owned()),
                 FieldKind::BackupSet => {
@@ -466,7 +475,7 @@ fn is_set_name(text: &str) -> bool {
 
 fn is_version(text: &str) -> bool {
     let numbers: Vec<&str> = text.strip_prefix('v').unwrap_or(text).split('.').collect();
-    numbers.len() == 3 && numbers.iter().all(|number| number.parse::<u16>().is_ok())
+    matches!(numbers.len(), 2 | 3) && numbers.iter().all(|number| number.parse::<u16>().is_ok())
 }
 
 #[cfg(test)]
@@ -490,7 +499,7 @@ mod tests {
     fn values_become_options_and_nothing_else() {
         assert_eq!(
             command_line("replace-node", &[("node", "node4"), ("fenced", "on")], true).as_deref(),
-            Ok("replace-node node4 --fenced --plan")
+            Ok("replace-node node4 --fenced=node4 --plan")
         );
         assert_eq!(
             command_line("upgrade", &[("to", "v1.34.2"), ("limit", "node4")], false).as_deref(),
@@ -509,7 +518,7 @@ mod tests {
             ),
             ("replace-node", &[("node", "node4"), ("fenced", "maybe")]),
             ("replace-node", &[("node", "node4"), ("host-key", "any")]),
-            ("restore-etcd", &[("set", "--other-cluster")]),
+            ("restore-etcd", &[("set", "--skip-check=cluster-identity")]),
             ("restore-etcd", &[("set", "a/../../b")]),
             ("upgrade", &[("to", "latest")]),
             ("upgrade", &[("to", "v1.34.2"), ("limit", "@/etc/shadow")]),

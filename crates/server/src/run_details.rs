@@ -95,6 +95,7 @@ pub struct RunDetails {
 pub struct PlanDetails {
     pub title: String,
     pub notes: Vec<String>,
+    pub details: Vec<String>,
     pub steps: Vec<StepDetails>,
 }
 
@@ -182,6 +183,7 @@ impl RunDetails {
             RunEvent::Plan {
                 title,
                 notes,
+                details,
                 steps,
             } => {
                 let step = |planned: &PlannedStep| StepDetails {
@@ -198,6 +200,7 @@ impl RunDetails {
                 self.plan = Some(PlanDetails {
                     title: title.clone(),
                     notes: notes.clone(),
+                    details: details.clone(),
                     steps: steps.iter().map(step).collect(),
                 });
             }

@@ -48,7 +48,7 @@ pub struct JobSchedule {
     #[schemars(with = "ScheduleText")]
     pub run: Vec<String>,
     /// The five fields of a crontab, or `@hourly`, `@daily`, `@weekly`, `@monthly`.
-    pub at: String,
+    pub cron: String,
     /// Time zone, such as `Europe/Berlin`.
     #[serde(default = "utc")]
     pub tz: String,
@@ -163,7 +163,7 @@ impl JobSchedule {
     }
 
     fn fields(&self) -> &str {
-        match self.at.trim() {
+        match self.cron.trim() {
             "@hourly" => "0 * * * *",
             "@daily" | "@midnight" => "0 0 * * *",
             "@weekly" => "0 0 * * 0",
@@ -190,8 +190,9 @@ impl JobSchedule {
     /// The fields can't be read, or never come true (the 30th of February).
     pub fn next_time_after(&self, time: Timestamp) -> Result<Timestamp, String> {
         let zone = TimeZone::get(&self.tz).map_err(|error| error.to_string())?;
-        let never =
-            |error: &dyn std::fmt::Display| format!("'{}' never matches a date: {error}", self.at);
+        let never = |error: &dyn std::fmt::Display| {
+            format!("'{}' never matches a date: {error}", self.cron)
+        };
         let hours = self.fields().split_whitespace().nth(1);
         if hours.is_none_or(|hours| hours.starts_with('*')) {
             let next = self.crontab(&self.tz)?.find_next(MakeTimestamp(time));
@@ -336,7 +337,7 @@ mod tests {
         JobSchedule {
             name: "nightly".to_owned(),
             run: vec!["backup".to_owned(), "create".to_owned()],
-            at: at.to_owned(),
+            cron: at.to_owned(),
             tz: tz.to_owned(),
             jitter: SignedDuration::ZERO,
             missed: MissedRunPolicy::Once,

@@ -203,7 +203,7 @@ fn start(world: &Arc<SchedulerWorld>, who: String) -> JoinHandle<()> {
         schedules: vec![JobSchedule {
             name: "hourly".to_owned(),
             run: vec!["backup".to_owned()],
-            at: "0 * * * *".to_owned(),
+            cron: "0 * * * *".to_owned(),
             tz: "UTC".to_owned(),
             jitter: SignedDuration::from_mins(1),
             missed: MissedRunPolicy::Once,

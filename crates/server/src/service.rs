@@ -434,7 +434,7 @@ fn build_schedule_status(
     ScheduleStatus {
         name: schedule.name.clone(),
         run: kopsrun_journal::scrub(&schedule.run).join(" "),
-        at: schedule.at.clone(),
+        at: schedule.cron.clone(),
         tz: schedule.tz.clone(),
         next: schedule.next_time_after(Timestamp::now()).ok(),
         running: kept.turn.map(|turn| turn.began),

@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn settings_are_read_and_mistakes_shown_at_their_place() {
-        let text = "serve:\n  schedules:\n  - {name: nightly, run: backup create, at: 0 2 * * *, tz: Europe/Berlin}\n";
+        let text = "serve:\n  schedules:\n  - {name: nightly, run: backup create, cron: 0 2 * * *, tz: Europe/Berlin}\n";
         let settings = read(text, Path::new("serve.yml")).expect("settings");
         assert_eq!(settings.schedules[0].run, ["backup", "create"]);
         assert!(settings.listen.ip().is_loopback());
@@ -184,12 +184,12 @@ mod tests {
             "{open:?}"
         );
         let wrong = faults(
-            "schedules:\n- {name: a, run: backup create, at: 0 25 * * *}\n- {name: a, run: shutdown now, at: '@daily'}\n",
+            "schedules:\n- {name: a, run: backup create, cron: 0 25 * * *}\n- {name: a, run: shutdown now, cron: '@daily'}\n",
         );
         assert_eq!(wrong.len(), 3, "{wrong:?}");
         assert!(wrong[0].starts_with("2:"), "{wrong:?}");
         let merged =
-            faults("git: /srv/site\nschedules:\n- {name: a, run: apply --yes, at: '@daily'}\n");
+            faults("git: /srv/site\nschedules:\n- {name: a, run: apply --yes, cron: '@daily'}\n");
         assert!(merged[0].contains("root on every node"), "{merged:?}");
         let twice = faults("playbooks: [/srv/site.yml, /opt/site.yml]\n");
         assert!(twice[0].starts_with("1:28 another playbook"), "{twice:?}");

@@ -16,6 +16,7 @@ pub mod host_addresses;
 pub mod host_attempts;
 pub mod host_files;
 pub mod host_variables;
+mod impact;
 pub mod intents;
 pub mod locks;
 mod no_access;
@@ -36,6 +37,7 @@ pub mod variables;
 mod wait;
 pub mod wording;
 
+pub use impact::PlanImpact;
 pub use intents::list_shared_intents;
 pub use plan::{OperationPlan, PlanEffects, PlanPart};
 pub use run_context::{RunContext, RunMode};
@@ -140,7 +142,7 @@ impl From<BackupError> for OperationError {
             BackupError::Refused { message, hints } => Self::new(message).hints(hints),
             BackupError::RemoteHost(error) => error.into(),
             BackupError::NoSet { ref sets, .. } => {
-                let hint = if sets.is_empty() { suggest_command("take one while the nodes are healthy", "kopsrun backup certs") } else { format!("available sets: {}", sets.join(", ")).into() };
+                let hint = if sets.is_empty() { suggest_command("take one while the nodes are healthy", "kopsrun backup create --only certs") } else { format!("available sets: {}", sets.join(", ")).into() };
                 Self::new(error.to_string()).hint(hint)
             }
             BackupError::Damaged { .. } => Self::new(error.to_string())

@@ -1,7 +1,7 @@
 //! The plan of an operation: notes for the operator, and steps in their order.
 
 use super::intents::PlanIntent;
-use super::{SharedStep, planned_step, step};
+use super::{PlanImpact, SharedStep, planned_step, step};
 use kopsrun_journal::PlannedStep;
 
 /// A whole plan, as the driver shows and runs it. If it has no steps, the operator is not asked,
@@ -15,7 +15,8 @@ pub struct OperationPlan {
 }
 
 impl OperationPlan {
-    pub fn new(title: impl Into<String>, part: PlanPart) -> Self {
+    pub fn new(title: impl Into<String>, mut part: PlanPart) -> Self {
+        PlanImpact::sort_notes(&mut part.notes);
         let title = title.into();
         Self { title, part }
     }
@@ -24,8 +25,10 @@ impl OperationPlan {
 /// Steps that belong together.
 #[derive(Default, Clone)]
 pub struct PlanPart {
-    /// Sentences for the operator who approves the plan.
+    /// Sentences for the operator who approves the plan. See [`PlanImpact`] for their order.
     pub notes: Vec<String>,
+    /// Sentences that are shown only with `-v`: long lists, and numbers that nobody decides by.
+    pub details: Vec<String>,
     /// The steps as the plan shows them. With `--plan`, some may have no entry in `steps`, because
     /// their host is not connected.
     pub planned: Vec<PlannedStep>,
@@ -69,6 +72,7 @@ impl PlanPart {
         Self {
             planned: planned.collect(),
             notes,
+            details: Vec::new(),
             first_waits: Vec::new(),
             preparation: Vec::new(),
             steps,
@@ -123,6 +127,17 @@ impl PlanPart {
         self
     }
 
+    pub fn with_notes(mut self, notes: impl IntoIterator<Item = String>) -> Self {
+        self.notes.extend(notes);
+        self
+    }
+
+    /// Adds the note about the duration, unless there are no steps.
+    pub fn with_time(self, minutes: usize) -> Self {
+        let has_steps = !self.planned.is_empty();
+        self.with_notes(has_steps.then(|| PlanImpact::estimate_time(minutes)))
+    }
+
     pub fn with_effects(self, effects: PlanEffects) -> Self {
         self.followed_by(Self {
             effects,
@@ -145,6 +160,7 @@ impl PlanPart {
     /// Appends `other` to this part.
     pub fn followed_by(mut self, other: Self) -> Self {
         self.notes.extend(other.notes);
+        self.details.extend(other.details);
         self.planned.extend(other.planned);
         self.first_waits.extend(other.first_waits);
         self.preparation.extend(other.preparation);

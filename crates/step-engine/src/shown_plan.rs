@@ -67,6 +67,7 @@ mod tests {
         let plan = RunEvent::Plan {
             title: "Remove node4".to_owned(),
             notes: Vec::new(),
+            details: Vec::new(),
             steps: vec![step("Drain node4", "3 pods")],
         };
         run.emit_synced(plan).expect("written");

@@ -103,7 +103,7 @@ const RULES: [MachineRule; 14] = [
         minors: 24..=LATER,
         applies: |machine| machine.has_dockershim,
         refuses: true,
-        text: "runs its pods with dockershim, which 1.24 has removed; move one node after the other to containerd, as docs/upgrades.md describes under 'From Docker to containerd'",
+        text: "runs its pods with dockershim, which 1.24 has removed; move one node after the other to containerd, as docs/upgrades-reference.md describes under 'From Docker to containerd'",
     },
     // https://kubernetes.io/blog/2022/11/18/upcoming-changes-in-kubernetes-1-26/#cri-api-removal
     MachineRule {
@@ -154,7 +154,7 @@ const RULES: [MachineRule; 14] = [
         minors: 38..=LATER,
         applies: |machine| machine.has_containerd_before([2, 0, 0]),
         refuses: true,
-        text: "has containerd 1.x; it needs containerd 2, as docs/upgrades.md describes",
+        text: "has containerd 1.x; it needs containerd 2, as docs/upgrades-reference.md describes",
     },
     // The next two: https://github.com/containerd/containerd/blob/v2.4.3/RELEASES.md#deprecated-config-properties
     MachineRule {

@@ -78,7 +78,7 @@ async fn run(context: &TrialContext) -> Result<String, OperationError> {
         Err(why) if cx.stop.is_cancelled() => Err(why),
         Err(why) => Err(why.hint(suggest_options(
             "if only the trial start has this problem, and not the cluster, add",
-            "--without-trial",
+            "--skip-check=trial-start",
         ))),
     }
 }

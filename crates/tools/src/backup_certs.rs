@@ -1,4 +1,4 @@
-//! `backup certs` and `restore certs`: archives the certificates of hosts, and restores them.
+//! `backup create --only certs` and `restore certs`: archives the certificates of hosts, and restores them.
 
 use futures::future::join_all;
 use kopsrun_backup::certificate::CertificateInfo;
@@ -169,7 +169,7 @@ pub async fn restore(
         let mut paths = list_restored_keys(archive, &options.only);
         paths.retain(|_, kind| *kind != SharedFileKind::Authority);
         let keys = NewerFiles::read(&remote, &paths).await.map_err(refused)?;
-        let force = suggest_options("to restore the old file on purpose", "--force-ca");
+        let force = suggest_options("to restore the old file on purpose", "--skip-check=ca");
         keys.check_archive(archive)
             .map_err(|why| refused(why.hint(force)))?;
     }
@@ -297,7 +297,7 @@ async fn live_authorities(
             "the CA in the backup of {node} can't be compared with the cluster's CA: no other node could be read"
         ))
         .hint(suggest_command(format!("check that {} belongs to this cluster", set.manifest.set), "kopsrun backup show").value(&set.manifest.set))
-        .hint(suggest_options("start another node first; or, if you are sure that the CA is correct", "--force-ca")));
+        .hint(suggest_options("start another node first; or, if you are sure that the CA is correct", "--skip-check=ca")));
     }
     Ok(live)
 }
@@ -329,6 +329,6 @@ mod tests {
             text.contains("can't be compared with the cluster's CA"),
             "{text}"
         );
-        assert!(text.contains("--force-ca"), "{text}");
+        assert!(text.contains("--skip-check=ca"), "{text}");
     }
 }

@@ -2,7 +2,7 @@
 
 use kopsrun_cluster::failover_dialer::FailoverDialer;
 use kopsrun_cluster::host_access::HostAccess;
-use kopsrun_cluster::kube::{self, PORT};
+use kopsrun_cluster::kube::{self, KubeClient, PORT, Service};
 use kopsrun_facts::etcd::status;
 use kopsrun_facts::node;
 use kopsrun_facts::urls::url_host;
@@ -10,6 +10,8 @@ use kopsrun_safe_types::secret::Secret;
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::groups::ETCD;
+use kopsrun_step_engine::hint::{quote_value, suggest_options};
+use kopsrun_step_engine::wording::list_some;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -21,12 +23,28 @@ pub enum TunnelTarget {
     Etcd,
     /// A host and port, as seen from the control-plane hosts.
     Address(String, u16),
+    /// A ready pod of a Service.
+    Service {
+        namespace: String,
+        name: String,
+        /// The number or name of one of the Service's ports, or `None` for its first.
+        port: Option<String>,
+    },
 }
 
 impl std::str::FromStr for TunnelTarget {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        if let Some(service) = text.strip_prefix("service/").or(text.strip_prefix("svc/")) {
+            let (name, port) = service.split_once(':').unwrap_or((service, ""));
+            return Ok(Self::Service {
+                namespace: "default".to_owned(),
+                name: name.to_owned(),
+                port: (!port.is_empty()).then(|| port.to_owned()),
+            });
+        }
+
         match text {
             "api" => Ok(Self::Api),
             "etcd" => Ok(Self::Etcd),
@@ -37,7 +55,7 @@ impl std::str::FromStr for TunnelTarget {
                     let host = host.trim_start_matches('[').trim_end_matches(']');
                     Some(Self::Address(host.to_owned(), port.parse().ok()?))
                 })
-                .ok_or_else(|| "expected api, etcd or HOST:PORT".to_owned()),
+                .ok_or_else(|| "expected api, etcd, service/NAME[:PORT] or HOST:PORT".to_owned()),
         }
     }
 }
@@ -67,11 +85,85 @@ pub async fn open(
             let address = addresses.private().unwrap_or(addresses.for_ssh());
             FailoverDialer::new(control_plane_hosts(site).await?, address, *port)
         }
+        TunnelTarget::Service {
+            namespace,
+            name,
+            port,
+        } => {
+            let kube = node::open(site).await?;
+            let services = kube
+                .services()
+                .await?
+                .keep_namespaces(&[namespace.as_str()]);
+            let mut services = services.iter();
+            let Some(service) = services.find(|one| one.metadata.name.as_ref() == Some(name))
+            else {
+                let why = format!("the namespace {namespace} has no service {name}");
+                let other = suggest_options("for another namespace, add", "--namespace NAME");
+                return Err(OperationError::new(why).hint(other));
+            };
+            return dial_service(site, &kube, service, port.as_deref()).await;
+        }
     };
 
     let tried = dialer.dial().await;
     tried.map_err(|why| OperationError::new(format!("the tunnel target is unreachable: {why}")))?;
     Ok(dialer)
+}
+
+/// Returns a dialer for the first pod of `service` that answers. A pod on a dead node stays ready for
+/// a while. `port` is the number or name of one of the Service's ports, or `None` for its first.
+pub(crate) async fn dial_service(
+    site: &ClusterSite,
+    kube: &KubeClient,
+    service: &Service,
+    port: Option<&str>,
+) -> Result<FailoverDialer, OperationError> {
+    let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
+    let name = service.metadata.name.as_deref().unwrap_or_default();
+    let port_name = find_port_name(service, port)
+        .map_err(|why| OperationError::new(format!("the service {namespace}/{name} {why}")))?;
+
+    let served = kube.endpoints(namespace, name, port_name).await?;
+    if served.is_empty() {
+        let why = format!("the service {namespace}/{name} has no ready pods");
+        let check = format!(
+            "check its pods: kubectl -n {} get pods",
+            quote_value(namespace)
+        );
+        return Err(OperationError::new(why).hint(check));
+    }
+
+    let accesses = control_plane_hosts(site).await?;
+    let mut failures = Vec::new();
+    for (address, port) in served {
+        let dialer = FailoverDialer::new(accesses.clone(), &address, port);
+        let Err(why) = dialer.dial().await else {
+            return Ok(dialer);
+        };
+        failures.push(format!("the pod at {address}:{port} is unreachable: {why}"));
+    }
+    Err(OperationError::new(failures.join("; ")))
+}
+
+/// Returns the name of the Service's port that `wanted` selects. The error completes "the service".
+fn find_port_name<'a>(service: &'a Service, wanted: Option<&str>) -> Result<&'a str, String> {
+    let specs = service.spec.iter();
+    let ports: Vec<_> = specs.flat_map(|spec| spec.ports.iter().flatten()).collect();
+    let found = ports.iter().find(|port| {
+        wanted.is_none_or(|wanted| {
+            port.name.as_deref() == Some(wanted) || port.port.to_string() == wanted
+        })
+    });
+
+    match (found, wanted) {
+        (Some(port), _) => Ok(port.name.as_deref().unwrap_or_default()),
+        (None, Some(wanted)) if !ports.is_empty() => {
+            let numbers = list_some(ports.iter().map(|port| port.port.to_string()));
+            Err(format!("has no port {wanted}, only {numbers}"))
+        }
+        (None, _) => Err("has no ports".to_owned()),
+    }
 }
 
 async fn control_plane_hosts(
@@ -141,6 +233,20 @@ mod tests {
         for wrong in ["node1", ":80", "node1:http", ""] {
             assert!(wrong.parse::<TunnelTarget>().is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_port_of_a_service_is_chosen_by_number_or_name() {
+        let ports =
+            serde_json::json!([{ "name": "web", "port": 80 }, { "name": "metrics", "port": 9090 }]);
+        let service = serde_json::json!({ "metadata": {}, "spec": { "ports": ports } });
+        let service: Service = serde_json::from_value(service).expect("a Service");
+
+        assert_eq!(find_port_name(&service, None), Ok("web"));
+        assert_eq!(find_port_name(&service, Some("9090")), Ok("metrics"));
+        assert_eq!(find_port_name(&service, Some("metrics")), Ok("metrics"));
+        let why = find_port_name(&service, Some("443")).expect_err("no such port");
+        assert_eq!(why, "has no port 443, only 80, 9090");
     }
 
     #[tokio::test]

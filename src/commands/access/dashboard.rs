@@ -12,12 +12,12 @@ use clap::Args;
 const EXAMPLES: &str = "\
 Examples:
   kopsrun access dashboard -i inventory.yml
-  kopsrun access dashboard -i inventory.yml --role cluster-admin  # with write access
+  kopsrun access dashboard -i inventory.yml --clusterrole cluster-admin  # with write access
 
-The dashboard must already be installed in the cluster. The token expires after
-one hour, or when this command exits.";
+Headlamp or the Kubernetes Dashboard must be installed in the cluster. The token
+expires after one hour, or when this command exits.";
 
-/// Open the Kubernetes dashboard with a temporary token
+/// Open Headlamp or the Dashboard with a temporary token
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct DashboardArgs {
@@ -31,7 +31,7 @@ pub(crate) struct DashboardArgs {
     port: u16,
     /// ClusterRole to grant to the token
     #[arg(long, value_name = "ROLE", default_value = "view")]
-    role: String,
+    clusterrole: String,
     #[command(flatten)]
     operation: OperationArgs,
 }
@@ -41,9 +41,11 @@ pub(super) fn run(args: &DashboardArgs, context: &CommandContext) -> Result<u8, 
     block_on(context, async {
         let (listener, port) = listen(args.port).await?;
         let open =
-            slow_hosts::with_notice(&site, context, dashboard::open(&site, &args.role)).await??;
+            slow_hosts::with_notice(&site, context, dashboard::open(&site, &args.clusterrole))
+                .await??;
         context.print(&format!(
-            "https://127.0.0.1:{port}/   (press Ctrl-C to stop)\ntoken: {}\n",
+            "{}://127.0.0.1:{port}/   (press Ctrl-C to stop)\ntoken: {}\n",
+            open.scheme,
             open.temporary_account.token.expose()
         ))?;
         tunnel::forward_connections(listener, open.dialer.clone(), &context.cancel).await;

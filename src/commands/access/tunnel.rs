@@ -13,18 +13,23 @@ use tokio::net::TcpListener;
 const TUNNEL: &str = "\
 Examples:
   kopsrun access tunnel api -i inventory.yml  # prints the KUBECONFIG to use with kubectl
+  kopsrun access tunnel service/grafana:80 -n monitoring -i inventory.yml
   kopsrun access tunnel etcd -i inventory.yml --port 2379
   kopsrun access tunnel node4:10250 -i inventory.yml
 
 Each connection goes through a control-plane node that is reachable at that
 time, so the tunnel survives the failure of some of them. Press Ctrl-C to stop.";
 
-/// Forward a local port to the API server, etcd or an address
+/// Forward a local port to the API, etcd or a Service
 #[derive(Debug, Args)]
 #[command(after_help = TUNNEL)]
 pub(crate) struct TunnelArgs {
-    /// Target: api, etcd, or HOST:PORT as seen from the control-plane nodes
+    /// Target: api, etcd, service/NAME[:PORT], or HOST:PORT as the control plane sees it
+    #[arg(value_name = "TARGET")]
     end: TunnelTarget,
+    /// Namespace of the Service [default: default]
+    #[arg(short, long, value_name = "NAMESPACE")]
+    namespace: Option<String>,
     /// Local port to listen on [default: a free port]
     #[arg(
         long,
@@ -38,11 +43,21 @@ pub(crate) struct TunnelArgs {
 }
 
 pub(super) fn run(args: &TunnelArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let mut target = args.end.clone();
+    match (&mut target, &args.namespace) {
+        (TunnelTarget::Service { namespace, .. }, Some(given)) => namespace.clone_from(given),
+        (_, Some(_)) => {
+            let why = "--namespace has no effect without service/NAME";
+            return Err(CliFailure::new(ExitKind::Usage, why));
+        }
+        (_, None) => {}
+    }
+
     let site = args.operation.site(context)?;
     block_on(context, async {
         let (listener, port) = listen(args.port).await?;
         let dialer =
-            slow_hosts::with_notice(&site, context, tunnel::open(&site, &args.end)).await??;
+            slow_hosts::with_notice(&site, context, tunnel::open(&site, &target)).await??;
         context.print(&format!(
             "forwarding 127.0.0.1:{port}, currently through {}\n",
             dialer.host()

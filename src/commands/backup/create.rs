@@ -1,26 +1,30 @@
-//! `kopsrun backup create`: creates a complete backup set.
+//! `kopsrun backup create`: creates a backup set, and on request verifies it and prunes old ones.
 
+use super::drill::DrillArgs;
+use super::prune::PruneBackupsArgs;
 use super::{begin, finish, hosts};
-use crate::backup::BackupSet;
+use crate::backup::retention::RetentionPolicy;
+use crate::backup::{BackupSet, PATHS};
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::encryption_args::{EncryptionArgs, KeyChoice};
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
+use crate::cli::skip_check::{SafetyCheck, SkippedChecks, offer_checks};
 use crate::facts::{backup_catalog, cluster_identity};
 use crate::step_engine::cluster_site::ClusterSite;
 use crate::step_engine::wording::count_of;
-use crate::tools::backup;
-use clap::Args;
+use crate::tools::{backup, backup_certs};
+use clap::{Args, ValueEnum};
 
 const EXAMPLES: &str = "\
 Examples:
   kopsrun backup create -i inventory.yml
-  kopsrun backup create -i inventory.yml --recipient age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p
+  kopsrun backup create -i inventory.yml --drill --keep daily=14,weekly=8
+  kopsrun backup create -i inventory.yml --store s3://backups/prod
+  kopsrun backup create -i inventory.yml --only etcd --plain
   kopsrun backup create -i inventory.yml --passphrase-file ~/.backup-passphrase
-  kopsrun backup create -i inventory.yml --store sftp://backup1/srv/sets --store s3://backups/prod?region=eu-central-1
-  kopsrun backup drill -i inventory.yml
 
 A backup set contains an etcd snapshot and an archive of each node. An archive
 has the certificates and keys, etcd settings and service, static pod manifests,
@@ -37,23 +41,93 @@ kopsrun_stores) and read back from there.";
 /// Back up etcd and all certificates, keys and settings
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
+#[command(mut_arg("skip_check", offer_checks(&[SafetyCheck::ClusterIdentity])))]
 pub(super) struct CreateBackupArgs {
+    /// Back up only this part
+    #[arg(long, value_enum, value_name = "WHAT")]
+    only: Option<BackupPart>,
     #[command(flatten)]
-    encryption: EncryptionArgs,
+    job: BackupJobArgs,
     /// Also archive this file or directory of the nodes (can be repeated)
     #[arg(long = "path", value_name = "PATH")]
     more: Vec<String>,
-    /// Accept a cluster that was created again with the old CAs
-    #[arg(long)]
-    other_cluster: bool,
+    #[command(flatten)]
+    skipped: SkippedChecks,
     #[command(flatten)]
     operation: OperationArgs,
 }
 
+/// The options of a backup, whether a person, a timer or `kopsrun serve` starts it.
+#[derive(Debug, Args)]
+pub(super) struct BackupJobArgs {
+    /// Verify the new backup set with a restore drill
+    #[arg(long)]
+    pub(super) drill: bool,
+    /// Then remove old sets, but keep these, such as last=3,daily=14
+    ///
+    /// See `kopsrun backup prune`. Nothing is removed if the new set is incomplete or fails its drill.
+    #[arg(long, value_name = "POLICY")]
+    pub(super) keep: Option<RetentionPolicy>,
+    #[command(flatten)]
+    pub(super) encryption: EncryptionArgs,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum BackupPart {
+    /// The etcd snapshot, in the format of `etcdctl snapshot save`
+    Etcd,
+    /// The certificates and keys of the nodes
+    Certs,
+}
+
+impl CreateBackupArgs {
+    /// Refuses an option that means nothing for the part that `--only` selects.
+    fn check_part(&self) -> Result<(), CliFailure> {
+        let unused = match self.only {
+            Some(BackupPart::Certs) if self.job.drill => "--drill",
+            Some(BackupPart::Etcd) if !self.more.is_empty() => "--path",
+            Some(BackupPart::Etcd) if self.operation.hosts.limit.is_some() => "--limit",
+            _ => return Ok(()),
+        };
+        let why = format!("{unused} has no effect with this value of --only");
+        Err(CliFailure::new(ExitKind::Usage, why))
+    }
+}
+
 pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    args.check_part()?;
+    let (mut code, set) = create_set(args, context)?;
+
+    // A set that lacks a host or a copy is still worth verifying.
+    if let Some(set) = set
+        && args.job.drill
+        && !context.cancel.is_cancelled()
+    {
+        let drill = DrillArgs::for_set(set.manifest.set, args.operation.clone(), context);
+        code = code.max(super::drill::run(&drill, context)?);
+    }
+
+    match args.job.keep {
+        Some(keep) if code == 0 => {
+            let prune = PruneBackupsArgs {
+                keep,
+                plan: false,
+                operation: args.operation.clone(),
+            };
+            super::prune::run(&prune, context)
+        }
+        _ => Ok(code),
+    }
+}
+
+/// Creates the set and copies it to the stores. Returns the exit code, and the set if there is one.
+fn create_set(
+    args: &CreateBackupArgs,
+    context: &CommandContext,
+) -> Result<(u8, Option<BackupSet>), CliFailure> {
     let site = args.operation.site_with_hosts(context)?;
     let hosts = hosts(&site, &args.operation)?;
-    let key = args.encryption.choose_key(&args.operation, context)?;
+    let key = args.job.encryption.choose_key(&args.operation, context)?;
     let record = begin("backup create", &args.operation, context)?;
 
     block_on(context, async {
@@ -62,18 +136,26 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
             && has_sets_of_other_keys(&site).await;
 
         let taken = async {
-            if args.other_cluster {
+            if args.skipped.contains(SafetyCheck::ClusterIdentity) {
                 Box::pin(cluster_identity::forget_lost_cluster(&site)).await?;
             }
-            let what = backup::CreateBackupOptions {
-                hosts,
-                more: args.more.clone(),
-                seal: key.encryption(&record)?,
-            };
-            backup::create(&site, &what, &record).await
+            let seal = key.encryption(&record)?;
+            let more = args.more.clone();
+            match args.only {
+                Some(BackupPart::Etcd) => backup::snapshot::take(&site, &seal, &record).await,
+                Some(BackupPart::Certs) => {
+                    let paths = PATHS.iter().map(|&path| path.to_owned());
+                    let paths: Vec<String> = paths.chain(more).collect();
+                    backup_certs::take(&site, &hosts, &paths, &seal, &record).await
+                }
+                None => {
+                    let options = backup::CreateBackupOptions { hosts, more, seal };
+                    backup::create(&site, &options, &record).await
+                }
+            }
         };
-        let taken = run_record::stop_at_signal(&site, &record, context, taken).await;
-        let code = finish(context, &record, &site.places(), taken, |set| {
+        let taken = run_record::stop_at_signal(&site, &record, context, Box::pin(taken)).await;
+        let code = finish(context, &record, &site.places(), &taken, |set| {
             sentence(set, &key)
         })
         .await?;
@@ -88,7 +170,7 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
                 .hint("copy the key to a place outside the controller and the cluster")
                 .hint("where each run begins with an empty home directory, as in a container, give --recipient KEY"));
         }
-        Ok(code)
+        Ok((code, taken.ok()))
     })
 }
 
@@ -117,9 +199,12 @@ fn sentence(set: &BackupSet, key: &KeyChoice) -> String {
             s.summary.revision
         )
     });
+    let nodes = match manifest.nodes.len() {
+        0 => String::new(),
+        count => format!("{}, ", count_of(count, "node")),
+    };
     format!(
-        "{keys}{}, {:.1} MiB, {}; read back: {}",
-        count_of(manifest.nodes.len(), "node"),
+        "{keys}{nodes}{:.1} MiB, {}; read back: {}",
         size as f64 / 1_048_576.0,
         key.describe(),
         set.dir.display()

@@ -1,6 +1,7 @@
-//! `kopsrun backup diff` and `backup cat`: compare and print the contents of etcd snapshots.
+//! `kopsrun backup diff` and `backup show SET KEY`: compare and print the contents of etcd snapshots.
 
 use super::find_set;
+use super::list::ShowBackupArgs;
 use crate::backup::snapshot::history::ObjectKey;
 use crate::backup::snapshot::objects::{LatestEntry, ResourceDifference};
 use crate::cli::context::CommandContext;
@@ -25,9 +26,10 @@ use std::io::Write;
 
 const DIFF: &str = "\
 Examples:
-  kopsrun backup diff latest -i inventory.yml --keys  # with the live cluster
+  kopsrun backup diff latest -i inventory.yml --all  # with the live cluster
   kopsrun backup diff cluster-20261121-093000 cluster-20261120-093000
-  kopsrun backup diff cluster-20261121-093000 cluster-20261120-093000 --keys --only deployments
+  kopsrun backup diff cluster-20261121-093000 cluster-20261120-093000 --only deployments
+  kopsrun backup diff --only certs -i inventory.yml --limit node3
 
 Put the newer set first to see what a restore of the older set would lose.
 
@@ -37,55 +39,40 @@ Exit code 0: the keys and values are the same. Exit code 2: they differ.";
 #[derive(Debug, Args)]
 #[command(after_help = DIFF)]
 pub(super) struct DiffSetsArgs {
-    /// Backup set to compare from
+    /// Backup set to compare from [default: the newest]
     #[arg(value_name = "SET")]
-    first: String,
+    first: Option<String>,
     /// Backup set to compare to [default: the live cluster]
     #[arg(value_name = "SET")]
     second: Option<String>,
     /// List every key that differs
     #[arg(long)]
-    keys: bool,
-    /// Compare only this resource (can be repeated)
+    all: bool,
+    /// Compare only this resource, or `certs` (can be repeated)
     ///
-    /// Examples: pods, deployments, certificates.cert-manager.io.
-    #[arg(long = "only", value_name = "RESOURCE")]
+    /// Examples: pods, deployments, certificates.cert-manager.io. `certs` compares the certificate and key files of the nodes instead.
+    #[arg(long = "only", value_name = "WHAT")]
     only: Vec<String>,
     #[command(flatten)]
     operation: OperationArgs,
 }
 
-const CAT: &str = "\
-Examples:
-  kopsrun backup cat cluster-20261121-093000 configmaps/default/settings
-  kopsrun backup cat cluster-20261121-093000 /registry/secrets/default/token --raw >token.bin
-
-A temporary API server reads the object, as in `kopsrun backup drill`. The YAML
-is ready for `kubectl apply`. Secrets are decrypted, and not masked.
-
-Where no API server can be started, only what is readable without one is shown,
-with a warning. That output is not for kubectl.";
-
-/// Print one object from a backup set
-#[derive(Debug, Args)]
-#[command(after_help = CAT)]
-pub(super) struct CatArgs {
-    /// Name of the backup set
-    set: String,
-    /// etcd key (the prefix /registry/ is optional)
-    key: String,
-    /// Print the raw bytes of the value
-    #[arg(long)]
-    raw: bool,
-    /// Directory with etcd, etcdutl and kube-apiserver to read the set
-    #[arg(long, value_name = "DIR", env = "KOPSRUN_ETCD_PROGRAMS")]
-    programs: Option<std::path::PathBuf>,
-    #[command(flatten)]
-    operation: OperationArgs,
-}
-
 pub(super) fn diff(args: &DiffSetsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let first = find_set(&args.operation, &args.first, context)?;
+    let compares_certs = args.only.iter().any(|what| what == "certs");
+    if compares_certs && args.only.len() == 1 && args.second.is_none() {
+        return super::diff_certs::run(args.first.as_deref(), &args.operation, context);
+    }
+    if compares_certs {
+        let why = "--only certs compares one backup set with the nodes, and nothing else";
+        return Err(CliFailure::new(ExitKind::Usage, why));
+    }
+    if args.operation.hosts.limit.is_some() {
+        let why = "--limit has no effect without --only certs";
+        return Err(CliFailure::new(ExitKind::Usage, why));
+    }
+
+    let first = args.first.as_deref().unwrap_or("latest");
+    let first = find_set(&args.operation, first, context)?;
     let second = args
         .second
         .as_ref()
@@ -106,7 +93,7 @@ pub(super) fn diff(args: &DiffSetsArgs, context: &CommandContext) -> Result<u8, 
         OutputFormat::Json => context.print_json(&json!({
             "first": first.manifest.set, "second": second.map(|set| set.manifest.set), "resources": found,
         }))?,
-        OutputFormat::Text => context.print(&table(&found, args.keys))?,
+        OutputFormat::Text => context.print(&table(&found, args.all))?,
     }
     Ok(if found.is_empty() {
         0
@@ -149,10 +136,15 @@ fn table(found: &BTreeMap<String, ResourceDifference>, keys: bool) -> String {
     text
 }
 
-pub(super) fn cat(args: &CatArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+/// Prints the object that `key` names.
+pub(super) fn print_object(
+    args: &ShowBackupArgs,
+    key: &str,
+    context: &CommandContext,
+) -> Result<u8, CliFailure> {
     let set = find_set(&args.operation, &args.set, context)?;
     let keys = args.operation.backup_keys(context)?;
-    let entry = inspect_backup::cat(&set, &args.key, &keys)?;
+    let entry = inspect_backup::cat(&set, key, &keys)?;
     if args.raw {
         // A closed pipe is not an error: the reader needs no more.
         let _closed = std::io::stdout().lock().write_all(&entry.value);

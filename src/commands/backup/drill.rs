@@ -8,24 +8,26 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::stderr_progress::StderrProgress;
+use crate::cli::values::parse_version;
 use crate::cli::{run_record, set_objects};
 use crate::cluster::ReleaseVersion;
 use crate::journal::{EventSink, RunEnd};
 use crate::step_engine::cluster_site::ClusterSite;
-use crate::step_engine::hint::suggest_command;
+use crate::step_engine::hint::{suggest_command, suggest_options};
 use crate::step_engine::wording::{count_of, format_duration};
 use crate::step_engine::{OperationError, WaitControl};
 use crate::tools::backup::drill::{self, DrillDepth};
 use crate::tools::backup::{backup_locations, trial_start};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
 const EXAMPLES: &str = "\
 Examples:
   kopsrun backup drill -i inventory.yml
-  kopsrun backup drill -i inventory.yml cluster-20261121-093000 --programs /opt/etcd-v3.5.16
-  kopsrun backup drill -i inventory.yml --full --bundle bundles
+  kopsrun backup drill -i inventory.yml cluster-20261121-093000
+  kopsrun backup drill -i inventory.yml --depth checksums  # all copies
+  kopsrun backup drill -i inventory.yml --depth cluster --bundle bundles
   kopsrun backup drill -i inventory.yml --to v1.36.7
 
 A temporary etcd is started from the backup set. It must have the revision, key
@@ -48,64 +50,101 @@ pub(super) struct DrillArgs {
     /// Before etcd 3.5, etcdctl replaces etcdutl. By default the binaries come from PATH, or else from a node.
     #[arg(long, value_name = "DIR", env = "KOPSRUN_ETCD_PROGRAMS")]
     programs: Option<PathBuf>,
-    /// Check only etcd's data, and start no API server
-    #[arg(long)]
-    etcd_only: bool,
+    /// How much to prove
+    #[arg(long, value_enum, value_name = "DEPTH", default_value_t = DepthChoice::ApiServer)]
+    depth: DepthChoice,
     /// Also check that the control plane of this Kubernetes version would start
     ///
     /// It is started on a control-plane node, with that node's flags and the set's data, cut off from the network. A failure has exit code 2, and the set stays verified.
-    #[arg(long, value_name = "VERSION", conflicts_with_all = ["etcd_only", "full"], value_parser = parse_version)]
-    to: Option<ReleaseVersion>,
-    /// Also rebuild the cluster in a lab, and measure the recovery time
-    ///
-    /// Creates a control-plane node and a worker on the controller, in a closed network, and removes them. Requires root and Debian. The cluster's pods share the controller's kernel.
-    #[arg(long, conflicts_with = "etcd_only")]
-    full: bool,
-    /// Bundle with the packages and images for --full [default: kube_bundle]
-    #[arg(long, value_name = "PATH", requires = "full")]
+    #[arg(long, value_name = "VERSION", conflicts_with = "depth", value_parser = parse_version)]
+    to: Option<String>,
+    /// Bundle with the packages and images for --depth cluster [default: kube_bundle]
+    #[arg(long, value_name = "PATH")]
     bundle: Option<PathBuf>,
     #[command(flatten)]
     operation: OperationArgs,
 }
 
-pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let site = args.operation.site(context)?;
-    let name = args
-        .set
-        .as_ref()
-        .map(|name| args.operation.resolve_set(name, context))
-        .transpose()?;
-    let set = block_on(context, async {
-        let places = site.places();
-        let name = match name {
-            Some(name) => Some(name),
-            None => drill::find_default_set(&site, &StderrProgress).await?,
-        };
-        let Some(name) = name else {
-            return Ok(None);
-        };
-        Ok(backup_locations::find_set(&places, &name, &StderrProgress).await?)
-    })?;
-    let set = set.ok_or_else(|| match &args.set {
-        Some(name) => set_not_found(name),
-        None => CliFailure::new(
-            ExitKind::Input,
-            "this cluster has no backup set with an etcd snapshot",
-        )
-        .hint(suggest_command("create one", "kopsrun backup create")),
-    })?;
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum DepthChoice {
+    /// The files of every copy have their checksums; without SET, of all sets. This verifies no set
+    Checksums,
+    /// A temporary etcd serves the data
+    Etcd,
+    /// A temporary API server also reads the objects
+    ApiServer,
+    /// The cluster is also rebuilt on the controller, in a closed network, and the time is measured. Needs root and Debian; the pods share the controller's kernel
+    Cluster,
+}
 
+impl DrillArgs {
+    /// Returns the arguments of the usual drill of `set`.
+    pub(super) fn for_set(set: String, operation: OperationArgs, context: &CommandContext) -> Self {
+        Self {
+            set: Some(set),
+            programs: context.variable("KOPSRUN_ETCD_PROGRAMS").map(PathBuf::from),
+            depth: DepthChoice::ApiServer,
+            to: None,
+            bundle: None,
+            operation,
+        }
+    }
+
+    /// Returns the set to verify. One that is only in a store is first copied to the controller.
+    fn find_set(
+        &self,
+        site: &ClusterSite,
+        context: &CommandContext,
+    ) -> Result<BackupSet, CliFailure> {
+        let name = self
+            .set
+            .as_ref()
+            .map(|name| self.operation.resolve_set(name, context))
+            .transpose()?;
+        let set = block_on(context, async {
+            let places = site.places();
+            let name = match name {
+                Some(name) => Some(name),
+                None => drill::find_default_set(site, &StderrProgress).await?,
+            };
+            let Some(name) = name else {
+                return Ok(None);
+            };
+            Ok(backup_locations::find_set(&places, &name, &StderrProgress).await?)
+        })?;
+        set.ok_or_else(|| match &self.set {
+            Some(name) => set_not_found(name),
+            None => CliFailure::new(
+                ExitKind::Input,
+                "this cluster has no backup set with an etcd snapshot",
+            )
+            .hint(suggest_command("create one", "kopsrun backup create")),
+        })
+    }
+}
+
+pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let is_full = args.depth == DepthChoice::Cluster;
+    if args.bundle.is_some() && !is_full {
+        let why = "--bundle has no effect without --depth cluster";
+        return Err(CliFailure::new(ExitKind::Usage, why));
+    }
+    if args.depth == DepthChoice::Checksums {
+        return super::verify::run(args.set.as_slice(), &args.operation, context);
+    }
+
+    let trial_version = args.to.as_deref().map(require_release).transpose()?;
+    let site = args.operation.site(context)?;
+    let set = args.find_set(&site, context)?;
     let wanted = set_objects::locate_programs(args.programs.as_deref(), context);
     let bundle = args.bundle.as_deref();
-    let full = args
-        .full
-        .then(|| FullDrill::prepare(&site, &set, bundle, &args.operation, context));
+    let full = is_full.then(|| FullDrill::prepare(&site, &set, bundle, &args.operation, context));
     let full = full.transpose()?;
 
     let record = begin("backup drill", &args.operation, context)?;
     block_on(context, async {
         let name = &set.manifest.set;
-        let depth = if args.etcd_only {
+        let depth = if args.depth == DepthChoice::Etcd {
             DrillDepth::EtcdData
         } else {
             DrillDepth::ApiServer(&context.cancel)
@@ -120,7 +159,7 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
         };
         let mut result = proven.map(|verification| sentence(&set, &verification));
 
-        if let (Ok(verified), Some(version)) = (&result, args.to) {
+        if let (Ok(verified), Some(version)) = (&result, trial_version) {
             let wait = WaitControl {
                 sink: &record,
                 stop: Some(&context.cancel),
@@ -152,10 +191,15 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
     })
 }
 
-fn parse_version(text: &str) -> Result<ReleaseVersion, &'static str> {
-    let version = ReleaseVersion::parse(text)
-        .filter(|version| version.to_string() == text.trim_start_matches('v'));
-    version.ok_or("expected a full version such as v1.35.1")
+/// Returns the release that `version` names. A trial start runs programs, so a minor version is not enough.
+fn require_release(version: &str) -> Result<ReleaseVersion, CliFailure> {
+    let release = ReleaseVersion::parse(version)
+        .filter(|release| release.to_string() == version.trim_start_matches('v'));
+    release.ok_or_else(|| {
+        let why = format!("a trial start needs one release, and {version} has several");
+        let example = suggest_options("name it, such as", "--to").value(&format!("{version}.1"));
+        CliFailure::new(ExitKind::Usage, why).hint(example)
+    })
 }
 
 /// Runs the full drill, and stores the recovery time in the set's verification. A failure removes

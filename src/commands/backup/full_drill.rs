@@ -1,4 +1,4 @@
-//! `kopsrun backup drill --full`: runs `kopsrun rebuild` on two lab machines, and measures how long
+//! `kopsrun backup drill --depth cluster`: runs `kopsrun rebuild` on two lab machines, and measures how long
 //! that takes.
 //!
 //! The rebuild is a separate process, in the lab's network and with its own state: it can't reach
@@ -61,7 +61,7 @@ impl<'a> FullDrill<'a> {
                     "a full drill needs a complete set of a kubeadm cluster, and {name} is not one"
                 ))
                 .hint(
-                    suggest_command("verify it without --full", "kopsrun backup drill")
+                    suggest_command("verify it without --depth cluster", "kopsrun backup drill")
                         .value(&name),
                 ));
             }
@@ -218,7 +218,7 @@ impl<'a> FullDrill<'a> {
         ]);
         // Applications lack their images and volumes in the lab, so waiting for them would only
         // measure the timeout.
-        command.arg("--workload-timeout=0");
+        command.arg("--ready-timeout=0");
 
         let identities = self
             .operation

@@ -31,14 +31,34 @@ pub(super) struct ListBackupsArgs {
     operation: OperationArgs,
 }
 
-/// Show the contents of a backup set
+const SHOW: &str = "\
+Examples:
+  kopsrun backup show latest
+  kopsrun backup show latest configmaps/default/settings
+  kopsrun backup show latest /registry/secrets/default/token --raw >token.bin
+
+A temporary API server reads an object, as in `kopsrun backup drill`. The YAML
+is ready for `kubectl apply`. Secrets are decrypted, and not masked.
+
+Where no API server can be started, only what is readable without one is shown,
+with a warning. That output is not for kubectl.";
+
+/// Show the contents of a backup set, or one of its objects
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  kopsrun backup show cluster-20261121-093000")]
+#[command(after_help = SHOW)]
 pub(super) struct ShowBackupArgs {
     /// Name of the backup set
-    set: String,
+    pub(super) set: String,
+    /// etcd key of the object to print (the prefix /registry/ is optional)
+    key: Option<String>,
+    /// Print the raw bytes of the value
+    #[arg(long, requires = "key")]
+    pub(super) raw: bool,
+    /// Directory with etcd, etcdutl and kube-apiserver to read the object
+    #[arg(long, value_name = "DIR", env = "KOPSRUN_ETCD_PROGRAMS")]
+    pub(super) programs: Option<PathBuf>,
     #[command(flatten)]
-    operation: OperationArgs,
+    pub(super) operation: OperationArgs,
 }
 
 /// Extract a backup set into a directory
@@ -46,14 +66,14 @@ pub(super) struct ShowBackupArgs {
 /// Writes the etcd snapshot and one tar archive per node, decrypted and uncompressed.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  kopsrun backup fetch cluster-20261121-093000 --to /root/out --node node1 --identity key.txt"
+    after_help = "Examples:\n  kopsrun backup fetch cluster-20261121-093000 --output-dir /root/out --node node1 --identity key.txt"
 )]
 pub(super) struct FetchBackupArgs {
     /// Name of the backup set
     set: String,
     /// Target directory (created, readable only by you)
     #[arg(long, value_name = "DIR")]
-    to: PathBuf,
+    output_dir: PathBuf,
     /// Extract only this node's archive and no snapshot (can be repeated)
     #[arg(long = "node", value_name = "NODE")]
     nodes: Vec<String>,
@@ -226,6 +246,10 @@ fn of_snapshot(set: &BackupSet, figure: impl Fn(&SnapshotManifest) -> String) ->
 }
 
 pub(super) fn show(args: &ShowBackupArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    if let Some(key) = &args.key {
+        return super::diff::print_object(args, key, context);
+    }
+
     let places = args.operation.places(context)?;
     let (listings, listing_errors) = block_on(context, async {
         Ok(backup_catalog::list_locations(&places).await?)
@@ -358,7 +382,7 @@ fn text(entry: &CatalogueEntry<'_>, here: &Path) -> Result<String, std::fmt::Err
 pub(super) fn fetch(args: &FetchBackupArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let set = find_set(&args.operation, &args.set, context)?;
     let keys = args.operation.backup_keys(context)?;
-    let written = fetch::fetch(&set, &context.path(&args.to), &args.nodes, &keys)?;
+    let written = fetch::fetch(&set, &context.path(&args.output_dir), &args.nodes, &keys)?;
     let lines: String = written
         .iter()
         .map(|path| format!("{}\n", path.display()))

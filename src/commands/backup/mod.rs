@@ -3,6 +3,7 @@
 mod copy;
 mod create;
 mod diff;
+mod diff_certs;
 mod drill;
 mod full_drill;
 mod import;
@@ -16,7 +17,6 @@ use crate::backup::store::CopyOutcome;
 use crate::backup::{self, BackupError, BackupSet};
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
-use crate::cli::encryption_args::EncryptionArgs;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
@@ -27,9 +27,7 @@ use crate::step_engine::OperationError;
 use crate::step_engine::cluster_site::BackupLocations;
 use crate::step_engine::cluster_site::ClusterSite;
 use crate::step_engine::hint::{OperatorHint, suggest_command};
-use crate::step_engine::wording::count_of;
 use crate::tools::backup::backup_locations;
-use crate::tools::backup_certs;
 use clap::{Args, Subcommand};
 
 /// Create, verify and manage backup sets
@@ -42,13 +40,11 @@ pub(crate) struct BackupArgs {
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
     Create(create::CreateBackupArgs),
-    Certs(BackupCertsArgs),
     List(list::ListBackupsArgs),
     Show(list::ShowBackupArgs),
     Diff(diff::DiffSetsArgs),
-    Cat(diff::CatArgs),
-    Verify(verify::VerifyBackupArgs),
     Copy(copy::CopyBackupArgs),
+    #[command(visible_alias = "verify")]
     Drill(drill::DrillArgs),
     Prune(prune::PruneBackupsArgs),
     Fetch(list::FetchBackupArgs),
@@ -57,34 +53,12 @@ enum BackupCommand {
     Schedule(schedule::ScheduleArgs),
 }
 
-const EXAMPLES: &str = "\
-Examples:
-  kopsrun backup certs -i inventory.yml
-  kopsrun backup certs -i inventory.yml -l etcd --path /etc/ssl/etcd/ssl
-  kopsrun backup list";
-
-/// Back up the certificates and keys of all nodes
-#[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
-struct BackupCertsArgs {
-    /// Archive this path instead of the default paths (can be repeated)
-    #[arg(long = "path", value_name = "PATH")]
-    paths: Vec<String>,
-    #[command(flatten)]
-    encryption: EncryptionArgs,
-    #[command(flatten)]
-    operation: OperationArgs,
-}
-
 pub(super) fn run(args: &BackupArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     match &args.verb {
         BackupCommand::Create(args) => create::run(args, context),
-        BackupCommand::Certs(args) => take(args, context),
         BackupCommand::List(args) => list::list(args, context),
         BackupCommand::Show(args) => list::show(args, context),
         BackupCommand::Diff(args) => diff::diff(args, context),
-        BackupCommand::Cat(args) => diff::cat(args, context),
-        BackupCommand::Verify(args) => verify::run(args, context),
         BackupCommand::Copy(args) => copy::run(args, context),
         BackupCommand::Drill(args) => drill::run(args, context),
         BackupCommand::Prune(args) => prune::run(args, context),
@@ -93,35 +67,6 @@ pub(super) fn run(args: &BackupArgs, context: &CommandContext) -> Result<u8, Cli
         BackupCommand::Schedule(args) => schedule::run(args, context),
         BackupCommand::Trust(args) => trust::run(args, context),
     }
-}
-
-/// Runs `backup certs`.
-fn take(args: &BackupCertsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let site = args.operation.site(context)?;
-    let hosts = hosts(&site, &args.operation)?;
-    let paths = if args.paths.is_empty() {
-        backup::PATHS.iter().map(|&path| path.to_owned()).collect()
-    } else {
-        args.paths.clone()
-    };
-    let key = args.encryption.choose_key(&args.operation, context)?;
-
-    let record = begin("backup", &args.operation, context)?;
-    block_on(context, async {
-        let taken = async {
-            backup_certs::take(&site, &hosts, &paths, &key.encryption(&record)?, &record).await
-        };
-        let taken = run_record::stop_at_signal(&site, &record, context, taken).await;
-        finish(context, &record, &site.places(), taken, |set| {
-            format!(
-                "{}, {}, in {}",
-                count_of(set.manifest.nodes.len(), "node"),
-                key.describe(),
-                set.dir.display()
-            )
-        })
-        .await
-    })
 }
 
 /// Returns the hosts of the inventory that `--limit` selects, except those that only serve as a
@@ -172,11 +117,11 @@ async fn finish(
     context: &CommandContext,
     record: &RecordedRun,
     places: &BackupLocations,
-    taken: Result<BackupSet, OperationError>,
+    taken: &Result<BackupSet, OperationError>,
     sentence: impl Fn(&BackupSet) -> String,
 ) -> Result<u8, CliFailure> {
     let mut next: Vec<OperatorHint> = Vec::new();
-    let (end, exit_code, message) = match &taken {
+    let (end, exit_code, message) = match taken {
         Ok(set) => {
             let place = set.dir.display().to_string();
             let kept = record.write_file(TAKEN, place.as_bytes());

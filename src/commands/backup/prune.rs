@@ -15,14 +15,14 @@ use clap::Args;
 
 const EXAMPLES: &str = "\
 Examples:
-  kopsrun backup prune -i inventory.yml --keep-last 3 --keep-daily 7 --keep-weekly 4 --keep-monthly 12 --dry-run
-  kopsrun backup prune -i inventory.yml --keep-daily 14 --keep-verified 3
+  kopsrun backup prune -i inventory.yml --keep last=3,daily=7,weekly=4,monthly=12 --plan
+  kopsrun backup prune -i inventory.yml --keep daily=14,verified=3
 
 The newest set of each hour, day, week and month is kept, for the given number
 of periods. Periods without a set are not counted.
 
 Sets of other clusters and the newest verified sets are always kept. Nothing is
-removed while fewer than --keep-verified sets are verified (see
+removed while fewer sets are verified than `verified` says (see
 `kopsrun backup drill`).
 
 The policy is applied to each store separately. If a store refuses to remove a
@@ -32,49 +32,27 @@ set (for example, a bucket with object lock), the set stays and is reported.";
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct PruneBackupsArgs {
-    /// Keep the newest N sets
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    keep_last: usize,
-    /// Keep one set per hour for the last N hours that have sets
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    keep_hourly: usize,
-    /// Keep one set per day for the last N days that have sets
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    keep_daily: usize,
-    /// Keep one set per week for the last N weeks that have sets
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    keep_weekly: usize,
-    /// Keep one set per month for the last N months that have sets
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    keep_monthly: usize,
-    /// Always keep at least N verified sets
-    #[arg(long, value_name = "N", default_value_t = 1)]
-    keep_verified: usize,
+    /// How many sets to keep, such as last=3,daily=14,monthly=12
+    ///
+    /// The counts are last, hourly, daily, weekly, monthly and verified. The default of verified is 1.
+    #[arg(long, value_name = "POLICY")]
+    pub(super) keep: RetentionPolicy,
     /// Show what would be removed without removing it
-    #[arg(long, short = 'C', visible_alias = "check")]
-    dry_run: bool,
+    #[arg(long)]
+    pub(super) plan: bool,
     #[command(flatten)]
-    operation: OperationArgs,
+    pub(super) operation: OperationArgs,
 }
 
 pub(super) fn run(args: &PruneBackupsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
-    let policy = RetentionPolicy {
-        last: args.keep_last,
-        hourly: args.keep_hourly,
-        daily: args.keep_daily,
-        weekly: args.keep_weekly,
-        monthly: args.keep_monthly,
-        verified: args.keep_verified,
-    };
-
     block_on(context, async {
-        let (all, listing_errors) = prune::plan_prune(&site, &policy).await?;
+        let (all, listing_errors) = prune::plan_prune(&site, &args.keep).await?;
         show(&all, context)?;
         let nothing = all
             .iter()
             .all(|pruning| pruning.sets_to_remove().next().is_none());
-        if args.dry_run || nothing {
+        if args.plan || nothing {
             return fail_if_unlisted(listing_errors);
         }
 

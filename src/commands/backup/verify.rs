@@ -1,4 +1,4 @@
-//! `kopsrun backup verify`: compares the files of backup sets with their recorded checksums, on the
+//! `kopsrun backup drill --depth=checksums`: compares the files of backup sets with their recorded checksums, on the
 //! controller and in the stores.
 
 use super::{fail_if_unlisted, report_damaged, set_not_found};
@@ -10,22 +10,6 @@ use crate::cli::shared_args::OutputFormat;
 use crate::facts::backup_catalog;
 use crate::tools::backup::backup_locations;
 use crate::tools::backup::snapshot::{self, SnapshotVerdict};
-use clap::Args;
-
-/// Check backup sets against their recorded checksums
-///
-/// The exit code is 2 if anything differs. To test a restore, use `kopsrun backup drill`.
-#[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  kopsrun backup verify\n  kopsrun backup verify etcd-20261121-093000 certs-20261121-093000"
-)]
-pub(super) struct VerifyBackupArgs {
-    /// Backup sets to check [default: all]
-    #[arg(value_name = "SET")]
-    sets: Vec<String>,
-    #[command(flatten)]
-    operation: OperationArgs,
-}
 
 /// The result of checking one backup set in one location.
 struct VerifiedSet {
@@ -35,10 +19,15 @@ struct VerifiedSet {
     verdict: SnapshotVerdict,
 }
 
-pub(super) fn run(args: &VerifyBackupArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let keys = args.operation.backup_keys(context)?;
-    let places = args.operation.places(context)?;
-    let sets = args.operation.resolve_sets(&args.sets, context)?;
+/// Checks the sets with these names, or all sets if there is no name.
+pub(super) fn run(
+    sets: &[String],
+    operation: &OperationArgs,
+    context: &CommandContext,
+) -> Result<u8, CliFailure> {
+    let keys = operation.backup_keys(context)?;
+    let places = operation.places(context)?;
+    let sets = operation.resolve_sets(sets, context)?;
     let wanted = |name: &str| sets.is_empty() || sets.iter().any(|set| set == name);
 
     let (lines, damaged, listing_errors) = block_on(context, async {

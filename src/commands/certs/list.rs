@@ -7,6 +7,7 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::slow_hosts;
+use crate::cli::values::parse_days;
 use crate::cluster::common_cause::group_by_cause;
 use crate::facts::certs::list_certs::{
     self, CertificateLine, CertificateListing, CertificateState, ExpiryLimits,
@@ -26,14 +27,14 @@ const EXAMPLES: &str = "\
 Examples:
   kopsrun certs list -i inventory.yml
   kopsrun certs list -i inventory.yml --all
-  kopsrun certs list -i inventory.yml --warning 60 --critical 14 --output json
+  kopsrun certs list -i inventory.yml --warning 60d --critical 14d --output json
 
 Reads the certificate files of kubespray and kubeadm, and the certificates in
 kubeconfigs. Also reads the certificates that etcd, the API server, the
 kubelet, the controller manager and the scheduler serve on their ports.
 
 The exit code is 2 if:
-- a certificate has expired, or expires within --critical days
+- a certificate has expired, or expires within --critical
 - a key does not match its certificate, or is world-readable
 - a process still serves an old certificate
 - a node can't be read";
@@ -46,11 +47,11 @@ const MAX_URGENT: usize = 10;
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct ListCertsArgs {
-    /// Warn about certificates that expire within this many days
-    #[arg(long, value_name = "DAYS", default_value_t = 30)]
+    /// Warn about certificates that expire within this time
+    #[arg(long, value_name = "TIME", default_value = "30d", value_parser = parse_days)]
     warning: i64,
-    /// Exit with code 2 if a certificate expires within this many days
-    #[arg(long, value_name = "DAYS", default_value_t = 7)]
+    /// Exit with code 2 if a certificate expires within this time
+    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = parse_days)]
     critical: i64,
     /// Also read this file or directory (can be repeated)
     #[arg(long = "path", value_name = "PATH")]
@@ -72,7 +73,7 @@ pub(super) fn run(args: &ListCertsArgs, context: &CommandContext) -> Result<u8, 
         .inventory
         .select("all", limit, UnknownNamePolicy::Fault)?;
     let hosts: Vec<String> = chosen.hosts.iter().map(ToString::to_string).collect();
-    let days = |days: i64| SignedDuration::from_hours(days.saturating_mul(24).min(24 * 36_500));
+    let days = |days: i64| SignedDuration::from_hours(days * 24);
     let limits = ExpiryLimits {
         warning: days(args.warning),
         critical: days(args.critical),

@@ -1,7 +1,6 @@
 //! `kopsrun certs`: inspects, renews and rotates certificates.
 
 mod check;
-mod diff;
 mod list;
 mod renew;
 mod rotate;
@@ -10,7 +9,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use clap::{Args, Subcommand};
 
-/// List, check, compare, renew and rotate certificates
+/// List, check, renew and rotate certificates
 #[derive(Debug, Args)]
 pub(crate) struct CertsArgs {
     #[command(subcommand)]
@@ -21,7 +20,6 @@ pub(crate) struct CertsArgs {
 enum CertsCommand {
     List(list::ListCertsArgs),
     Check(check::CheckCertsArgs),
-    Diff(diff::DiffCertsArgs),
     Renew(renew::RenewCertsArgs),
     Rotate(rotate::RotateCertsArgs),
 }
@@ -30,7 +28,6 @@ pub(super) fn run(args: &CertsArgs, context: &CommandContext) -> Result<u8, CliF
     match &args.verb {
         CertsCommand::List(args) => list::run(args, context),
         CertsCommand::Check(args) => check::run(args, context),
-        CertsCommand::Diff(args) => diff::run(args, context),
         CertsCommand::Renew(args) => renew::run(args, context),
         CertsCommand::Rotate(args) => rotate::run(args, context),
     }

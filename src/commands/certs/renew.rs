@@ -4,6 +4,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::plan_args::PlanArgs;
+use crate::cli::values::{parse_days, parse_validity};
 use crate::language::inventory::UnknownNamePolicy;
 use crate::operations::renew_certs::{CertificateUse, RenewOptions};
 use crate::operations::rotate_certs::{
@@ -14,8 +15,8 @@ use clap::{Args, ValueEnum};
 const EXAMPLES: &str = "\
 Examples:
   kopsrun certs renew -i inventory.yml --plan
-  kopsrun certs renew -i inventory.yml --only etcd --within 60
-  kopsrun certs renew -i inventory.yml --days 365 --yes
+  kopsrun certs renew -i inventory.yml --only etcd --within 60d
+  kopsrun certs renew -i inventory.yml --valid-for 365d --yes
   kopsrun certs renew -i inventory.yml --ca
 
 A certificate is renewed if its CA key is on a host in the inventory. openssl
@@ -43,20 +44,20 @@ enum RenewScope {
 #[command(after_help = EXAMPLES)]
 #[command(mut_arg("plan", |plan| plan.help("Show what would be renewed without changing anything")))]
 pub(super) struct RenewCertsArgs {
-    /// Renew the CAs instead, with the same keys, for 3650 days or --days
+    /// Renew the CAs instead, with the same keys, for 3650d or --valid-for
     ///
     /// It also works after a CA has expired. etcd, the control plane and the kubelets restart.
     #[arg(long, conflicts_with_all = ["within", "paths", "limit"])]
     ca: bool,
     /// Renew only certificates signed by the etcd or the Kubernetes CAs
-    #[arg(long, value_enum)]
+    #[arg(long, value_enum, value_name = "WHAT")]
     only: Option<RenewScope>,
-    /// Renew only certificates that expire within this many days
-    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(i64).range(0..=36_500))]
+    /// Renew only certificates that expire within this time
+    #[arg(long, value_name = "TIME", value_parser = parse_days)]
     within: Option<i64>,
     /// Validity of the new certificates [default: same as the old ones]
-    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(i64).range(1..=36_500))]
-    days: Option<i64>,
+    #[arg(long, value_name = "TIME", value_parser = parse_validity)]
+    valid_for: Option<i64>,
     /// Also renew certificates in this file or directory (can be repeated)
     #[arg(long = "path", value_name = "PATH")]
     paths: Vec<String>,
@@ -80,7 +81,7 @@ pub(super) fn run(args: &RenewCertsArgs, context: &CommandContext) -> Result<u8,
                 }
                 None => Vec::new(),
             },
-            days: args.days.unwrap_or(DEFAULT_CA_DAYS),
+            days: args.valid_for.unwrap_or(DEFAULT_CA_DAYS),
             ..RotateCertsOptions::default()
         };
         return args.operation.execute(options, mode, &site, context);
@@ -98,7 +99,7 @@ pub(super) fn run(args: &RenewCertsArgs, context: &CommandContext) -> Result<u8,
             RenewScope::Kubernetes => CertificateUse::Kubernetes,
         }),
         within: args.within,
-        days: args.days,
+        days: args.valid_for,
         is_best_effort: false,
     };
     args.operation.execute(options, mode, &site, context)

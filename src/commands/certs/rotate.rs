@@ -5,6 +5,8 @@ use crate::cli::failure::CliFailure;
 use crate::cli::node_args::{BackupAgeArgs, DrainFlags};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::plan_args::PlanArgs;
+use crate::cli::skip_check::{NODE_CHECKS, SafetyCheck, SkippedChecks, offer_checks};
+use crate::cli::values::parse_validity;
 use crate::operations::rotate_certs::{
     DEFAULT_CA_DAYS, KeyPurpose, RotateCertsOptions, RotationGoal,
 };
@@ -20,7 +22,7 @@ Examples:
   kopsrun certs rotate -i inventory.yml --only etcd --ca-cert ca.crt --ca-key ca.key
 
 The first command makes all hosts trust the new keys, and then use them. Old
-credentials still work, and --back returns to the old keys. The plan of --commit
+credentials still work, and --rollback returns to the old keys. The plan of --commit
 lists what still needs them. After --commit, every port is asked with old
 credentials. Components restart one host at a time. Pods keep running.
 
@@ -38,26 +40,32 @@ enum RotationScope {
 /// Replace the CAs and the service account key
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, mut_group("DrainFlags", |group| group.requires("restart_pods")))]
+#[command(mut_arg("skip_check", offer_checks(NODE_CHECKS)))]
 pub(super) struct RotateCertsArgs {
     /// Rotate only these keys, separated by commas
-    #[arg(long, value_enum, value_name = "KEYS", value_delimiter = ',')]
+    #[arg(long, value_enum, value_name = "WHAT", value_delimiter = ',')]
     only: Vec<RotationScope>,
     /// Drop the old keys (this can't be undone)
-    #[arg(long, conflicts_with_all = ["back", "days", "ca_cert", "requests"])]
+    #[arg(long, conflicts_with_all = ["rollback", "valid_for", "ca_cert", "requests"])]
     commit: bool,
     /// Return to the old keys, and drop the new ones
-    #[arg(long, conflicts_with_all = ["days", "ca_cert", "restart_pods"])]
-    back: bool,
+    #[arg(long, conflicts_with_all = ["valid_for", "ca_cert", "restart_pods"])]
+    rollback: bool,
     /// Drain each node once, so that all pods read the CAs again
     ///
     /// Use it with --commit if the private key of the old CA has leaked.
     #[arg(long)]
     restart_pods: bool,
-    /// Validity of the new CAs
-    #[arg(long, value_name = "DAYS", default_value_t = DEFAULT_CA_DAYS, value_parser = clap::value_parser!(i64).range(1..=36_500))]
-    days: i64,
+    /// Validity of the new CAs [default: 3650d]
+    #[arg(long, value_name = "TIME", value_parser = parse_validity)]
+    valid_for: Option<i64>,
     /// Use this CA as the new one, such as a company's intermediate
-    #[arg(long, value_name = "FILE", requires = "only", conflicts_with = "days")]
+    #[arg(
+        long,
+        value_name = "FILE",
+        requires = "only",
+        conflicts_with = "valid_for"
+    )]
     ca_cert: Option<PathBuf>,
     /// Private key of --ca-cert
     #[arg(
@@ -72,6 +80,8 @@ pub(super) struct RotateCertsArgs {
     requests: Option<PathBuf>,
     #[command(flatten)]
     planning: PlanArgs,
+    #[command(flatten)]
+    skipped: SkippedChecks,
     #[command(flatten)]
     backup: BackupAgeArgs,
     #[command(flatten)]
@@ -91,21 +101,21 @@ pub(super) fn run(args: &RotateCertsArgs, context: &CommandContext) -> Result<u8
     };
 
     let options = RotateCertsOptions {
-        goal: match (args.commit, args.back) {
+        goal: match (args.commit, args.rollback) {
             (true, _) => RotationGoal::Commit,
             (_, true) => RotationGoal::Back,
             _ => RotationGoal::Rotate,
         },
         only: args.only.iter().map(purpose).collect(),
-        days: args.days,
+        days: args.valid_for.unwrap_or(DEFAULT_CA_DAYS),
         ca_cert: locate(&args.ca_cert),
         ca_key: locate(&args.ca_key),
         requests: locate(&args.requests),
         restart_pods: args.restart_pods,
         rolling: RollingOptions {
-            backup_age: args.backup.age_limit(),
-            drain: args.drain.settings(),
-            despite_others: args.drain.despite_others,
+            backup_age: args.backup.age_limit(&args.skipped)?,
+            drain: args.drain.settings(&args.skipped),
+            despite_others: args.skipped.contains(SafetyCheck::OtherOperators),
             ..RollingOptions::default()
         },
     };

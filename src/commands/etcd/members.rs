@@ -54,11 +54,11 @@ pub(super) struct DefragArgs {
 
 /// Compact the key history, keeping the latest revisions
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  kopsrun etcd compact -i inventory.yml --keep 10000")]
+#[command(after_help = "Examples:\n  kopsrun etcd compact -i inventory.yml --keep-revisions 10000")]
 pub(super) struct CompactArgs {
     /// Keep the last N revisions
     #[arg(long, value_name = "N", default_value_t = 10_000)]
-    keep: i64,
+    keep_revisions: i64,
     #[command(flatten)]
     common: MemberChangeArgs,
 }
@@ -108,7 +108,9 @@ pub(super) fn defrag(args: &DefragArgs, context: &CommandContext) -> Result<u8, 
 }
 
 pub(super) fn compact(args: &CompactArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let member_change = MemberChange::Compact { keep: args.keep };
+    let member_change = MemberChange::Compact {
+        keep: args.keep_revisions,
+    };
     args.common.execute(member_change, context)
 }
 

@@ -1,7 +1,6 @@
-//! `kopsrun etcd`: inspects etcd, takes snapshots, changes its members and frees database space.
+//! `kopsrun etcd`: inspects etcd, changes its members and frees database space.
 
 pub(super) mod members;
-mod snapshot;
 mod status;
 mod tolerance;
 mod upgrade;
@@ -12,7 +11,7 @@ use clap::{Args, Subcommand};
 
 /// Inspect and maintain etcd
 ///
-/// If etcd is down or has lost its quorum, use `kopsrun recover`.
+/// If etcd is down or has lost its quorum, use `kopsrun recover`. For a snapshot, use `kopsrun backup create`.
 #[derive(Debug, Args)]
 pub(crate) struct EtcdArgs {
     #[command(subcommand)]
@@ -22,7 +21,6 @@ pub(crate) struct EtcdArgs {
 #[derive(Debug, Subcommand)]
 enum EtcdCommand {
     Status(status::StatusArgs),
-    Snapshot(snapshot::SnapshotArgs),
     Add(members::AddMemberArgs),
     /// Promote a learner to a voter once it has caught up
     #[command(after_help = "Examples:\n  kopsrun etcd promote node4 -i inventory.yml")]
@@ -51,7 +49,6 @@ enum EtcdCommand {
 pub(super) fn run(args: &EtcdArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     match &args.verb {
         EtcdCommand::Status(args) => status::run(args, context),
-        EtcdCommand::Snapshot(args) => snapshot::run(args, context),
         EtcdCommand::Add(args) => members::add(args, context),
         EtcdCommand::Promote(args) => members::promote(args, context),
         EtcdCommand::MoveLeader(args) => members::move_leader(args, context),

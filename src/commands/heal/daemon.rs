@@ -1,6 +1,6 @@
 //! `kopsrun heal`: runs the daemon or a single reconcile loop, and explains its decisions.
 
-use super::{HealAgentArgs, HealExplainArgs, HealRunArgs};
+use super::HealRunArgs;
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -54,10 +54,16 @@ pub(super) fn run(args: &HealRunArgs, context: &CommandContext) -> Result<u8, Cl
     let Some(config) = &args.config else {
         return Err(CliFailure::new(
             ExitKind::Usage,
-            "a settings file is required: -c heal.yml",
+            "a settings file is required: --config heal.yml",
         ));
     };
     let settings = read(config, context)?;
+    if let Some(history) = &args.history {
+        return super::simulate::run(settings, history, context);
+    }
+    if let Some(node) = &args.node {
+        return heal_own_node(settings, node, &args.operation, context);
+    }
     if args.plan {
         return plan(settings, &args.operation, context);
     }
@@ -87,15 +93,19 @@ pub(super) fn run(args: &HealRunArgs, context: &CommandContext) -> Result<u8, Cl
     })
 }
 
-pub(super) fn agent(args: &HealAgentArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let settings = read(&args.config, context)?;
+fn heal_own_node(
+    settings: HealSettings,
+    node: &str,
+    operation: &OperationArgs,
+    context: &CommandContext,
+) -> Result<u8, CliFailure> {
     log(context);
-    let mut operation = args.operation.clone();
+    let mut operation = operation.clone();
     // The agent reaches its own machine without SSH. The comma makes the name an inline host list.
-    operation.hosts.inventory = vec![format!("{},", args.node).into()];
+    operation.hosts.inventory = vec![format!("{node},").into()];
     operation.connection.connection = Some("local".to_owned());
     let site = operation.site(context)?;
-    let only_node = Some(args.node.clone());
+    let only_node = Some(node.to_owned());
     block_on(context, async {
         heal_until_cancelled(settings, &site, &operation, only_node, None, context).await?;
         Ok(0)
@@ -465,17 +475,22 @@ fn to_json(settings: &HealSettings, evaluation: &Evaluation) -> Value {
     json!({ "storm": evaluation.storm, "nodes": nodes.collect::<Vec<_>>() })
 }
 
-pub(super) fn explain(args: &HealExplainArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let (settings, evaluation) =
-        evaluate_once(read(&args.config, context)?, &args.operation, context)?;
+/// Shows the health of one node, and what blocks its remediation.
+pub(super) fn explain(
+    node: &str,
+    config: &Path,
+    operation: &OperationArgs,
+    context: &CommandContext,
+) -> Result<u8, CliFailure> {
+    let (settings, evaluation) = evaluate_once(read(config, context)?, operation, context)?;
     let mut decisions = evaluation.decisions.iter();
-    let Some(decision) = decisions.find(|decision| decision.node == args.node) else {
+    let Some(decision) = decisions.find(|decision| decision.node == node) else {
         let known: Vec<&str> = evaluation
             .decisions
             .iter()
             .map(|d| d.node.as_str())
             .collect();
-        let failure = format!("no rule matches a node named {}", args.node);
+        let failure = format!("no rule matches a node named {node}");
         return Err(CliFailure::new(ExitKind::Input, failure)
             .hint(format!("the rules match these nodes: {}", known.join(", "))));
     };
@@ -490,7 +505,7 @@ pub(super) fn explain(args: &HealExplainArgs, context: &CommandContext) -> Resul
     }
 
     let rule = &settings.rules[decision.rule];
-    let mut text = format!("{}: {}\n", args.node, decision.verdict);
+    let mut text = format!("{node}: {}\n", decision.verdict);
     text.push_str(&format!("rule      {}\n", rule.name));
     match (&decision.next_action, describe_step(&settings, decision)) {
         (NextAction::Do { .. }, Some(step)) if decision.blocked.is_empty() => {
@@ -507,11 +522,13 @@ pub(super) fn explain(args: &HealExplainArgs, context: &CommandContext) -> Resul
             }
         }
         _ if decision.verdict == Diagnosis::Well => text.push_str("next      nothing\n"),
-        _ => text
-            .push_str("next      no automatic action; for the reason, see kopsrun heal status\n"),
+        _ => {
+            let by_hand = super::status::advise_replacement(node, context);
+            text.push_str(&format!("next      no automatic step is left; {by_hand}\n"));
+        }
     }
     // The evaluation has overwritten `settings.mode`, so the configured mode is read again.
-    if settings.mode == HealMode::Plan && read(&args.config, context)?.mode == HealMode::Plan {
+    if settings.mode == HealMode::Plan && read(config, context)?.mode == HealMode::Plan {
         text.push_str("mode      plan: nothing is healed until you set `mode: act`\n");
     }
 

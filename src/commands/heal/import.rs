@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// Convert the settings of another auto-healer to heal.yml
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  kopsrun heal import kube_autohealer_config.yaml >heal.yml      magnum-auto-healer\n  kopsrun heal import values.yaml >heal.yml                      node service checker (Helm values)\n  kopsrun heal import mobius.env >heal.yml                       Digital Mobius\n\nSettings without an equivalent are listed in comments. Secrets are not copied."
+    after_help = "Examples:\n  kopsrun heal import kube_autohealer_config.yaml >heal.yml  # magnum-auto-healer\n  kopsrun heal import values.yaml >heal.yml  # node service checker (Helm values)\n  kopsrun heal import mobius.env >heal.yml  # Digital Mobius\n\nSettings without an equivalent are listed in comments. Secrets are not copied."
 )]
 pub(super) struct ImportArgs {
     /// Settings of magnum-auto-healer, the node service checker or Digital Mobius (YAML or environment file)

@@ -16,10 +16,11 @@ use std::path::PathBuf;
 /// Generate manifests or a Helm chart for the healing daemon
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  kopsrun heal manifests -c heal.yml --image registry.example.org/kopsrun:1 | kubectl apply -f -\n  kopsrun heal manifests -c heal.yml --image registry.example.org/kopsrun:1 --agent     one agent on each node\n  kopsrun heal manifests -c heal.yml --image registry.example.org/kopsrun:1 --chart ./kopsrun-heal\n\nThe RBAC rules grant only the permissions that the settings need."
+    after_help = "Examples:\n  kopsrun heal manifests --config heal.yml --image registry.example.org/kopsrun:1 | kubectl apply -f -\n  kopsrun heal manifests --config heal.yml --image registry.example.org/kopsrun:1 --agent     one agent on each node\n  kopsrun heal manifests --config heal.yml --image registry.example.org/kopsrun:1 --chart ./kopsrun-heal\n\nThe RBAC rules grant only the permissions that the settings need."
 )]
 pub(super) struct ManifestsArgs {
-    #[arg(short, long, value_name = "FILE")]
+    /// Settings file with the rules, checks and remediation steps
+    #[arg(long, value_name = "FILE")]
     config: PathBuf,
     /// Container image with kopsrun
     #[arg(long, value_name = "IMAGE")]

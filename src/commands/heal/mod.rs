@@ -14,10 +14,11 @@ use std::path::PathBuf;
 
 const EXAMPLES: &str = "\
 Examples:
-  kopsrun heal -c heal.yml -i inventory.yml --plan      show health and next steps; exit code 2 if a step is due
-  kopsrun heal -c heal.yml -i inventory.yml             monitor and heal until stopped
-  kopsrun heal explain node4 -c heal.yml -i inventory.yml
-  kopsrun heal pause --for 2h -m 'replacing switches' -i inventory.yml
+  kopsrun heal --config heal.yml -i inventory.yml --plan  # what would be done
+  kopsrun heal --config heal.yml -i inventory.yml  # heal until stopped
+  kopsrun heal status node4 --config heal.yml -i inventory.yml
+  kopsrun heal --config new.yml --history /var/log/kopsrun/heal.jsonl
+  kopsrun heal --config heal.yml --node node4  # on node4 itself
 
 Nothing is healed until you set `mode: act` in the settings. See docs/healing.md for checks, guards and steps.";
 
@@ -39,61 +40,40 @@ struct HealRunArgs {
     /// Check once, remediate if needed, and exit (for cron)
     #[arg(long, conflicts_with = "plan")]
     once: bool,
-    /// Check once and show each node's health and next step, without changing anything. Exit code 2 if a step is due
+    /// Show each node's health and next step without changing anything
+    ///
+    /// The exit code is 2 if a step is due.
     #[arg(long)]
     plan: bool,
+    /// Show what these settings would have done, from the audit log of a daemon
+    ///
+    /// The log is `audit` in the daemon's settings. A daemon in plan mode also writes one.
+    #[arg(long, value_name = "FILE", conflicts_with = "once")]
+    history: Option<PathBuf>,
+    /// Run on this node, and heal only this node
+    #[arg(long, value_name = "NODE", conflicts_with_all = ["once", "plan", "history"])]
+    node: Option<String>,
     #[command(flatten)]
     operation: OperationArgs,
 }
 
 #[derive(Debug, Subcommand)]
 enum HealCommand {
-    Agent(Box<HealAgentArgs>),
     Status(status::HealStatusArgs),
-    Explain(Box<HealExplainArgs>),
     Pause(status::PauseArgs),
     Resume(status::ResumeHealingArgs),
     Now(status::HealNowArgs),
-    Simulate(simulate::SimulateArgs),
     Import(import::ImportArgs),
     Manifests(manifests::ManifestsArgs),
-}
-
-/// Run on a node and heal only that node
-#[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  kopsrun heal agent -c heal.yml --node node4")]
-struct HealAgentArgs {
-    /// Name of the node in Kubernetes
-    #[arg(long, value_name = "NODE", env = "KOPSRUN_NODE")]
-    node: String,
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
-    #[command(flatten)]
-    operation: OperationArgs,
-}
-
-/// Show a node's health and what blocks its remediation
-#[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  kopsrun heal explain node4 -c heal.yml -i inventory.yml")]
-struct HealExplainArgs {
-    /// Name of the node in Kubernetes
-    node: String,
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
-    #[command(flatten)]
-    operation: OperationArgs,
 }
 
 pub(super) fn run(args: &HealArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     match &args.verb {
         None => daemon::run(&args.run, context),
-        Some(HealCommand::Agent(args)) => daemon::agent(args, context),
-        Some(HealCommand::Explain(args)) => daemon::explain(args, context),
         Some(HealCommand::Status(args)) => status::status(args, context),
         Some(HealCommand::Pause(args)) => status::pause(args, context),
         Some(HealCommand::Resume(args)) => status::resume(args, context),
         Some(HealCommand::Now(args)) => status::heal_now(args, context),
-        Some(HealCommand::Simulate(args)) => simulate::run(args, context),
         Some(HealCommand::Import(args)) => import::run(args, context),
         Some(HealCommand::Manifests(args)) => manifests::run(args, context),
     }

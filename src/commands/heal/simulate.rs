@@ -1,32 +1,21 @@
-//! `kopsrun heal simulate`: what settings would have done in the past.
+//! `kopsrun heal --history`: what settings would have done in the past.
 
-use super::daemon::read;
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::shared_args::OutputFormat;
 use crate::healing::replay;
+use crate::healing::settings::HealSettings;
 use crate::output::table::TextTable;
-use clap::Args;
 use std::fs;
-use std::path::PathBuf;
+use std::path::Path;
 
-/// Replay an audit log to show what these settings would do
-#[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  kopsrun heal simulate -c new.yml --history /var/log/kopsrun/heal.jsonl\n\nThe history is the audit log of a healing daemon (`audit` in its settings). A daemon in plan mode also writes one."
-)]
-pub(super) struct SimulateArgs {
-    #[arg(short, long, value_name = "FILE")]
-    config: PathBuf,
-    /// Audit log of a healing daemon
-    #[arg(long, value_name = "FILE")]
-    history: PathBuf,
-}
-
-pub(super) fn run(args: &SimulateArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let settings = read(&args.config, context)?;
-    let path = context.path(&args.history);
+pub(super) fn run(
+    settings: HealSettings,
+    history: &Path,
+    context: &CommandContext,
+) -> Result<u8, CliFailure> {
+    let path = context.path(history);
     let wrong = |why: String| CliFailure::new(ExitKind::Input, format!("{}{why}", path.display()));
     let text = fs::read_to_string(&path).map_err(|error| wrong(format!(": {error}")))?;
     let changes = replay::read(&text).map_err(|(line, why)| wrong(format!(":{line}: {why}")))?;

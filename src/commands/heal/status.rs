@@ -8,7 +8,9 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::cli::shared_args::OutputFormat;
+use crate::cli::skip_check::{SafetyCheck, SkippedChecks, offer_checks};
 use crate::cli::slow_hosts;
+use crate::cli::values::parse_interval;
 use crate::cluster::common_cause::group_by_cause;
 use crate::facts::node;
 use crate::healing::policy::{
@@ -18,8 +20,9 @@ use crate::healing::state_store::{HealingStateStore, HealingStatus as Found};
 use crate::output::color::LineTone;
 use crate::output::report::ReportText;
 use crate::output::table::TextTable;
+use crate::step_engine::hint::suggest_command;
 use clap::Args;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use std::sync::{Mutex, PoisonError};
 
 const NOBODY_ACTS: &str = "no daemon with `mode: act` holds the Kubernetes Lease";
@@ -33,10 +36,18 @@ struct FleetArgs {
     operation: OperationArgs,
 }
 
-/// Show incidents, pauses and the current leader
+/// Show incidents and pauses, or the next step for one node
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  kopsrun heal status -i inventory.yml")]
+#[command(
+    after_help = "Examples:\n  kopsrun heal status -i inventory.yml\n  kopsrun heal status node4 --config heal.yml -i inventory.yml"
+)]
 pub(super) struct HealStatusArgs {
+    /// Check this node now, and show what blocks its remediation
+    #[arg(requires = "config", conflicts_with = "namespace")]
+    node: Option<String>,
+    /// Settings file with the rules, checks and remediation steps
+    #[arg(long, value_name = "FILE", requires = "node")]
+    config: Option<std::path::PathBuf>,
     #[command(flatten)]
     fleet: FleetArgs,
 }
@@ -44,7 +55,7 @@ pub(super) struct HealStatusArgs {
 /// Pause healing for all nodes, one node or one rule
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  kopsrun heal pause --for 2h -m 'replacing switches' -i inventory.yml\n  kopsrun heal pause node4 -m 'debugging' -i inventory.yml"
+    after_help = "Examples:\n  kopsrun heal pause --for 2h --message 'replacing switches' -i inventory.yml\n  kopsrun heal pause node4 --message 'debugging' -i inventory.yml"
 )]
 pub(super) struct PauseArgs {
     /// Pause only this node
@@ -53,10 +64,10 @@ pub(super) struct PauseArgs {
     #[arg(long, value_name = "RULE", conflicts_with = "node")]
     rule: Option<String>,
     /// Length of the pause, such as 30m or 2h. Default: until `heal resume`
-    #[arg(long = "for", value_name = "TIME")]
-    lasting: Option<SignedDuration>,
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_interval)]
+    lasting: Option<std::time::Duration>,
     /// Reason for the pause, shown by `heal status`
-    #[arg(short, long, value_name = "WHY")]
+    #[arg(long, value_name = "WHY")]
     message: String,
     #[command(flatten)]
     fleet: FleetArgs,
@@ -78,11 +89,11 @@ pub(super) struct ResumeHealingArgs {
 /// Heal a node now, ignoring attempt limits and the window
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  kopsrun heal now node4 -i inventory.yml")]
+#[command(mut_arg("skip_check", offer_checks(&[SafetyCheck::Health])))]
 pub(super) struct HealNowArgs {
     node: String,
-    /// Heal the node even if all its checks pass
-    #[arg(long)]
-    force: bool,
+    #[command(flatten)]
+    skipped: SkippedChecks,
     #[command(flatten)]
     fleet: FleetArgs,
 }
@@ -209,7 +220,7 @@ pub(super) fn resume(args: &ResumeHealingArgs, context: &CommandContext) -> Resu
 
 pub(super) fn heal_now(args: &HealNowArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let request = HealRequest {
-        force: args.force,
+        force: args.skipped.contains(SafetyCheck::Health),
         by: run_record::user(context),
         at: Timestamp::now(),
     };
@@ -220,7 +231,7 @@ pub(super) fn heal_now(args: &HealNowArgs, context: &CommandContext) -> Result<u
     })?;
 
     let node = &args.node;
-    let unless = if args.force {
+    let unless = if args.skipped.contains(SafetyCheck::Health) {
         ""
     } else {
         "The request is dropped if the node is healthy by then.\n"
@@ -238,6 +249,10 @@ pub(super) fn heal_now(args: &HealNowArgs, context: &CommandContext) -> Result<u
 }
 
 pub(super) fn status(args: &HealStatusArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    if let (Some(node), Some(config)) = (&args.node, &args.config) {
+        return super::daemon::explain(node, config, &args.fleet.operation, context);
+    }
+
     let site = args.fleet.operation.site_or_none(context)?;
     let found = block_on(context, async {
         let healing_store = HealingStateStore {
@@ -252,9 +267,23 @@ pub(super) fn status(args: &HealStatusArgs, context: &CommandContext) -> Result<
         OutputFormat::Json => {
             context.print_json(&serde_json::to_value(&found).map_err(CliFailure::internal)?)?;
         }
-        OutputFormat::Text => context.print_report(&draw(&found, Timestamp::now()))?,
+        OutputFormat::Text => {
+            let mut report = draw(&found, Timestamp::now());
+            for (node, record) in &found.incidents {
+                if matches!(record.phase, IncidentPhase::NeedsHuman { .. }) {
+                    report.field("hint", LineTone::Plain, &advise_replacement(node, context));
+                }
+            }
+            context.print_report(&report)?;
+        }
     }
     Ok(0)
+}
+
+/// Returns the hint for a node that healing can't repair.
+pub(super) fn advise_replacement(node: &str, context: &CommandContext) -> String {
+    let hint = suggest_command("if its machine is lost", "kopsrun replace-node").value(node);
+    context.hint_completer.complete_hint(&hint).to_string()
 }
 
 fn draw(found: &Found, now: Timestamp) -> ReportText {

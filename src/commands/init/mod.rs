@@ -38,19 +38,19 @@ enum InstallerKind {
 /// The hosts come from another tool's files, from the running cluster, or from your answers. Unknown host keys are shown in one table, with one question.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  kopsrun init  # detects files in this directory, or asks\n  kopsrun init --from kubeadm -u root  # reads the cluster of your kubeconfig\n  kopsrun init --from kubeadm --host 10.0.0.11 -u root  # the same without a kubeconfig\n  kopsrun init --from rke cluster.yml\n  kopsrun init --from kubespray ~/kubespray  # shows which inventory to use\n\nThen: kopsrun doctor"
+    after_help = "Examples:\n  kopsrun init  # detects files in this directory, or asks\n  kopsrun init --installer kubeadm -u root  # reads the cluster of your kubeconfig\n  kopsrun init --installer kubeadm --host 10.0.0.11 -u root  # the same without a kubeconfig\n  kopsrun init --installer rke cluster.yml\n  kopsrun init --installer kubespray ~/kubespray  # shows which inventory to use\n\nThen: kopsrun doctor"
 )]
 pub(crate) struct InitArgs {
     /// Tool that installed the cluster
     ///
     /// By default it is detected from the files in this directory. If that fails, you are asked for a cluster of your kubeconfig, or for the hosts.
-    #[arg(long)]
-    from: Option<InstallerKind>,
+    #[arg(long, value_name = "TOOL")]
+    installer: Option<InstallerKind>,
     /// Configuration file or directory of that tool
-    #[arg(value_name = "PATH", required_if_eq_any([("from", "rke"), ("from", "k0sctl"), ("from", "kubespray")]))]
+    #[arg(value_name = "PATH", required_if_eq_any([("installer", "rke"), ("installer", "k0sctl"), ("installer", "kubespray")]))]
     path: Option<PathBuf>,
     /// SSH address of a control-plane node, instead of a kubeconfig
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "HOST")]
     host: Option<String>,
     /// Kubeconfig context of the cluster to read
     ///
@@ -59,24 +59,25 @@ pub(crate) struct InitArgs {
     context: Option<String>,
     /// Inventory file to write (must not exist yet)
     #[arg(long, value_name = "FILE", default_value = "inventory.yml")]
-    to: PathBuf,
+    output_file: PathBuf,
     #[command(flatten)]
     operation: OperationArgs,
 }
 
 pub(super) fn run(args: &InitArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let to = context.path(&args.to);
+    let to = context.path(&args.output_file);
     let must_be_free = || {
         if !to.exists() {
             Ok(())
         } else {
             let what = format!("{} already exists and was not changed", to.display());
-            Err(CliFailure::new(ExitKind::Refused, what).hint("choose another file: --to FILE"))
+            Err(CliFailure::new(ExitKind::Refused, what)
+                .hint("choose another file: --output-file FILE"))
         }
     };
 
     let path = args.path.as_deref().map(|path| context.path(path));
-    let (tool, path) = match args.from {
+    let (tool, path) = match args.installer {
         Some(from) => (Some(from), path),
         None if args.host.is_some() || args.context.is_some() => {
             (Some(InstallerKind::Kubeadm), None)
@@ -120,7 +121,7 @@ pub(super) fn run(args: &InitArgs, context: &CommandContext) -> Result<u8, CliFa
         })?;
     }
 
-    let file = args.to.display().to_string();
+    let file = args.output_file.display().to_string();
     context.print(&summary::text(&site, &file, &from, &draft.notes, &logins))?;
     Ok(0)
 }

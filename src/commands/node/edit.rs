@@ -21,6 +21,9 @@ pub(crate) struct NodesArgs {
     /// Node names, from the inventory or from Kubernetes
     #[arg(required = true)]
     nodes: Vec<String>,
+    /// Show what would change without changing anything
+    #[arg(long)]
+    plan: bool,
     #[command(flatten)]
     operation: OperationArgs,
 }
@@ -33,6 +36,9 @@ pub(super) struct LabelArgs {
     /// key=value sets a label, key- removes it
     #[arg(required = true)]
     labels: Vec<String>,
+    /// Show what would change without changing anything
+    #[arg(long)]
+    plan: bool,
     #[command(flatten)]
     operation: OperationArgs,
 }
@@ -47,6 +53,9 @@ pub(super) struct TaintArgs {
     /// key=value:EFFECT sets a taint, key- or key:EFFECT- removes it
     #[arg(required = true)]
     taints: Vec<String>,
+    /// Show what would change without changing anything
+    #[arg(long)]
+    plan: bool,
     #[command(flatten)]
     operation: OperationArgs,
 }
@@ -73,7 +82,12 @@ pub(crate) fn cordon(
             .map(|node| node::require_node(&site, &all, node).map(node::name))
             .collect();
 
+        let state = if on { "cordoned" } else { "uncordoned" };
         for node in chosen? {
+            if args.plan {
+                context.print(&format!("{node} would be {state}\n"))?;
+                continue;
+            }
             if on {
                 kube.cordon(node, &by).await.map_err(kube_failure)?;
             } else {
@@ -81,8 +95,7 @@ pub(crate) fn cordon(
                 maintenance_cordon::release(&kube, node).await?;
                 kube.uncordon(node).await.map_err(kube_failure)?;
             }
-            let what = if on { "is cordoned" } else { "is uncordoned" };
-            context.print(&format!("{node} {what}\n"))?;
+            context.print(&format!("{node} is {state}\n"))?;
         }
         Ok(0)
     })
@@ -96,6 +109,14 @@ pub(super) fn label(args: &LabelArgs, context: &CommandContext) -> Result<u8, Cl
         let kube = slow_hosts::with_notice(&site, context, node::open(&site)).await??;
         let all = addresses::list_nodes(&site, &kube).await?;
         let node = node::name(node::require_node(&site, &all, &args.node)?);
+        if args.plan {
+            context.print(&format!(
+                "{node} would be labelled: {}\n",
+                args.labels.join(" ")
+            ))?;
+            return Ok(0);
+        }
+
         kube.label(node, &labels).await.map_err(kube_failure)?;
         context.print(&format!("{node} is labelled\n"))?;
         Ok(0)
@@ -111,6 +132,15 @@ pub(super) fn taint(args: &TaintArgs, context: &CommandContext) -> Result<u8, Cl
         let kube = slow_hosts::with_notice(&site, context, node::open(&site)).await??;
         let all = addresses::list_nodes(&site, &kube).await?;
         let node = node::require_node(&site, &all, &args.node)?;
+
+        if args.plan {
+            let changes = args.taints.join(" ");
+            context.print(&format!(
+                "{} would be tainted: {changes}\n",
+                node::name(node)
+            ))?;
+            return Ok(0);
+        }
 
         let change = |now: &[_]| parse_labels::taints(now, &args.taints);
         let taints = retaint(&kube, node::name(node), change).await?;

@@ -15,7 +15,8 @@ Examples:
   kopsrun node unfence node4 -i inventory.yml
 
 The host needs the variable `fence` in the inventory, in one of these forms:
-  fence: {redfish: 'https://bmc4', username: ops, password: '{{ vault_bmc }}', ca: bmc.pem}
+  fence: {redfish: 'https://bmc4', username: ops, ca: bmc.pem,
+          password: '{{ vault_bmc }}'}
   fence: {agent: fence_pve, options: {ip: pve1, plug: 105}}
   fence: {cloud: {kind: digitalocean, cluster: ID, token_file: token}}
 

@@ -1,4 +1,4 @@
-//! `kopsrun restore etcd` and `restore commit`.
+//! `kopsrun restore etcd`: restores a snapshot, and later deletes the data that it has replaced.
 
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
@@ -6,6 +6,7 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::plan_args::PlanArgs;
 use crate::cli::run_record;
+use crate::cli::skip_check::{SafetyCheck, SkippedChecks, offer_checks};
 use crate::cli::stderr_progress;
 use crate::journal::{EventSink, LockHolder, RunEnd, RunEvent};
 use crate::operations::restore_etcd::{self, OldData, RestoreEtcdOptions, RestoreOverrides};
@@ -16,7 +17,8 @@ use std::path::PathBuf;
 const EXAMPLES: &str = "\
 Examples:
   kopsrun restore etcd cluster-20261121-093000 -i inventory.yml --plan
-  kopsrun restore etcd cluster-20261121-093000 -i inventory.yml --fenced node3 --programs /opt/etcd-v3.5.16
+  kopsrun restore etcd cluster-20261121-093000 -i inventory.yml --fenced node3
+  kopsrun restore etcd --commit -i inventory.yml  # when all is well
 
 Use this when the cluster has lost its quorum. All writes since the backup
 will be lost. The plan shows how many. If the cluster still has a quorum, use
@@ -25,15 +27,17 @@ objects use `kopsrun restore objects`. --rollback sets a working cluster back.
 
 You can interrupt this command at any time. To continue, run it again or use
 `kopsrun resume`. The old data stays on the hosts until you run
-`kopsrun restore commit`.";
+`kopsrun restore etcd --commit`.";
 
 /// Restore etcd from a verified backup after quorum loss
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 #[command(mut_arg("plan", |plan| plan.help("Show the plan and the data loss without changing anything")))]
+#[command(mut_arg("skip_check", offer_checks(&[SafetyCheck::Verification, SafetyCheck::EncryptionKeys, SafetyCheck::ClusterIdentity])))]
 pub(super) struct RestoreEtcdArgs {
     /// Name of the backup set (see `kopsrun backup list`)
-    set: String,
+    #[arg(required_unless_present = "commit")]
+    set: Option<String>,
     #[command(flatten)]
     planning: PlanArgs,
     /// Confirm that this unreachable host is powered off
@@ -46,40 +50,31 @@ pub(super) struct RestoreEtcdArgs {
     /// The binaries are used for machines that do not have them. Before etcd 3.5, etcdctl is needed instead of etcdutl.
     #[arg(long, value_name = "DIR", env = "KOPSRUN_ETCD_PROGRAMS")]
     programs: Option<PathBuf>,
-    /// Allow a backup set that has not passed a restore drill, or whose encryption keys are lost
-    #[arg(long)]
-    unverified: bool,
-    /// Allow a backup set that may belong to another cluster
-    #[arg(long = "other-cluster")]
-    other_cluster: bool,
     /// Set a cluster that has quorum back to the backup
     #[arg(long)]
     rollback: bool,
+    /// Delete the old etcd data that restores have moved aside (this can't be undone)
+    #[arg(long, conflicts_with_all = ["set", "fenced", "rollback", "skip_check", "from_report"])]
+    commit: bool,
     #[command(flatten)]
-    operation: OperationArgs,
-}
-
-/// Delete the old etcd data that restores have moved aside
-///
-/// This cannot be undone.
-#[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  kopsrun restore commit -i inventory.yml")]
-pub(super) struct CommitArgs {
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
+    skipped: SkippedChecks,
     #[command(flatten)]
     operation: OperationArgs,
 }
 
 pub(super) fn run(args: &RestoreEtcdArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let Some(set) = &args.set else {
+        return commit(args, context);
+    };
+
     args.planning.refuse_report()?;
     let options = RestoreEtcdOptions {
-        set: args.operation.resolve_set(&args.set, context)?,
+        set: args.operation.resolve_set(set, context)?,
         overrides: RestoreOverrides {
             fenced: args.fenced.clone(),
-            unverified: args.unverified,
-            other_cluster: args.other_cluster,
+            unverified: args.skipped.contains(SafetyCheck::Verification),
+            lost_keys: args.skipped.contains(SafetyCheck::EncryptionKeys),
+            other_cluster: args.skipped.contains(SafetyCheck::ClusterIdentity),
             rollback: args.rollback,
         },
         programs: args.programs.as_deref().map(|dir| context.path(dir)),
@@ -104,7 +99,7 @@ pub(super) fn run(args: &RestoreEtcdArgs, context: &CommandContext) -> Result<u8
 }
 
 /// Deletes the old etcd data that restores have moved aside, after a confirmation.
-pub(super) fn commit(args: &CommitArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+fn commit(args: &RestoreEtcdArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
     let sources = context.sources(&args.operation.hosts)?;
 
@@ -120,8 +115,13 @@ pub(super) fn commit(args: &CommitArgs, context: &CommandContext) -> Result<u8, 
             format!("{}: {} ({mib:.1} MiB)", data.host, data.path)
         };
         let lines: Vec<String> = old_data.iter().map(describe).collect();
+        if args.planning.plan {
+            context.print(&format!("would delete {}\n", lines.join("; ")))?;
+            return Ok(0);
+        }
+
         let question = "Permanently delete this old etcd data?".to_owned();
-        if !args.yes && !site.confirm(question, lines.clone()).await {
+        if !args.planning.yes && !site.confirm(question, lines.clone()).await {
             return Err(CliFailure::new(
                 ExitKind::Refused,
                 format!(

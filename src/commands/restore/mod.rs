@@ -9,6 +9,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
+use crate::cli::skip_check::{SafetyCheck, SkippedChecks, offer_checks};
 use crate::cli::slow_hosts;
 use crate::cli::stderr_progress::StderrProgress;
 use crate::journal::{EventSink, LockHolder, RunEnd};
@@ -29,35 +30,34 @@ enum RestoreCommand {
     Objects(objects::RestoreObjectsArgs),
     Certs(RestoreCertsArgs),
     Etcd(etcd::RestoreEtcdArgs),
-    Commit(etcd::CommitArgs),
 }
 
 const EXAMPLES: &str = "\
 Examples:
-  kopsrun restore certs node3 -i inventory.yml --check
+  kopsrun restore certs node3 -i inventory.yml --plan
   kopsrun restore certs node3 -i inventory.yml --set certs-20261120-224000 --only /etc/ssl/etcd/ssl";
 
 /// Restore a node's certificates with their mode and owner
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
+#[command(mut_arg("skip_check", offer_checks(&[SafetyCheck::Ca])))]
 struct RestoreCertsArgs {
     /// Inventory name of the node
     node: String,
     /// Backup set [default: the newest set that has the node]
     #[arg(long, value_name = "SET")]
     set: Option<String>,
-    /// Restore only files at or below this path (can be repeated)
-    #[arg(long, value_name = "PATH")]
+    /// Restore only the files at or below this path (can be repeated)
+    #[arg(long, value_name = "WHAT")]
     only: Vec<String>,
     /// Show what would change without changing anything
-    #[arg(short = 'C', long)]
-    check: bool,
+    #[arg(long)]
+    plan: bool,
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// Restore even if the backup's CA differs from the cluster's current CA
-    #[arg(long = "force-ca")]
-    force_ca: bool,
+    #[command(flatten)]
+    skipped: SkippedChecks,
     #[command(flatten)]
     operation: OperationArgs,
 }
@@ -67,7 +67,6 @@ pub(super) fn run(args: &RestoreArgs, context: &CommandContext) -> Result<u8, Cl
         RestoreCommand::Objects(args) => objects::run(args, context),
         RestoreCommand::Certs(args) => certs(args, context),
         RestoreCommand::Etcd(args) => etcd::run(args, context),
-        RestoreCommand::Commit(args) => etcd::commit(args, context),
     }
 }
 
@@ -97,10 +96,10 @@ fn certs(args: &RestoreCertsArgs, context: &CommandContext) -> Result<u8, CliFai
             node: args.node.clone(),
             set: set.map(str::to_owned),
             options: RestoreOptions {
-                check: args.check,
+                check: args.plan,
                 only: args.only.clone(),
                 api_server_files: true,
-                force_ca: args.force_ca,
+                force_ca: args.skipped.contains(SafetyCheck::Ca),
                 keys: site.backup_keys.clone(),
             },
             yes: args.yes,
@@ -120,11 +119,7 @@ fn certs(args: &RestoreCertsArgs, context: &CommandContext) -> Result<u8, CliFai
                 "not confirmed (--yes skips the confirmation)".to_owned(),
             ),
             Ok(done) => {
-                let would = if args.check {
-                    "would change"
-                } else {
-                    "changed"
-                };
+                let would = if args.plan { "would change" } else { "changed" };
                 (
                     RunEnd::Done,
                     0,

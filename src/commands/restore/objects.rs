@@ -24,7 +24,7 @@ Examples:
   kopsrun restore objects --deleted namespace/shop -i inventory.yml
   kopsrun restore objects --deleted --all -i inventory.yml --plan  # after a sync that pruned too much
   kopsrun restore objects latest deployment/web secret/tls -n shop -i inventory.yml --overwrite
-  kopsrun restore objects cluster-20261121-093000 namespace/shop -i inventory.yml --print
+  kopsrun restore objects cluster-20261121-093000 namespace/shop -i inventory.yml --print-manifests
 
 After an accident, run --deleted AT ONCE: etcd keeps deleted objects for only
 five to ten minutes. Later, the newest backup set that has them is used.
@@ -68,7 +68,7 @@ pub(super) struct RestoreObjectsArgs {
     trust_namespace: bool,
     /// Print the objects for kubectl apply, with Secrets, and change nothing
     #[arg(long, conflicts_with_all = ["plan", "yes", "overwrite", "empty_volumes", "trust_namespace", "skip"])]
-    print: bool,
+    print_manifests: bool,
     #[command(flatten)]
     planning: PlanArgs,
     /// Directory with etcd, etcdutl and kube-apiserver to read the set
@@ -89,7 +89,7 @@ impl RestoreObjectsArgs {
 
         let is_object = |word: &&String| matches!(word.split('/').collect::<Vec<_>>()[..], [kind, name] if !kind.is_empty() && !name.is_empty());
         let only_lists = self.deleted
-            && !(self.print
+            && !(self.print_manifests
                 || self.planning.yes
                 || self.overwrite
                 || self.empty_volumes
@@ -161,7 +161,7 @@ pub(super) fn run(args: &RestoreObjectsArgs, context: &CommandContext) -> Result
     }
 
     let programs = set_objects::locate_programs(args.programs.as_deref(), context);
-    if args.print {
+    if args.print_manifests {
         return set_objects::print_manifests(&site, &set, &selection, &programs, context);
     }
 

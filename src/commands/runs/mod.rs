@@ -27,9 +27,9 @@ Examples:
   kopsrun runs -v              # also show who started each run
   kopsrun runs show last       # show the output of the last run
   kopsrun runs show 4f2a -v    # include the results of all tasks
-  kopsrun runs report last --to upgrade.html
+  kopsrun runs report last --output-file upgrade.html
   kopsrun runs diff 4f2a last  # show the results that differ
-  kopsrun runs prune --keep-days 30";
+  kopsrun runs prune --keep-within 30d";
 
 /// List, show and compare past runs
 #[derive(Debug, Args)]

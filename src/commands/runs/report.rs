@@ -12,7 +12,7 @@ use std::path::PathBuf;
 
 /// Write a report of a run: plan, tasks and result
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  kopsrun runs report last --to upgrade.html")]
+#[command(after_help = "Examples:\n  kopsrun runs report last --output-file upgrade.html")]
 pub(super) struct ReportArgs {
     /// Run id, the last characters of it, or `last`
     #[arg(value_name = "RUN")]
@@ -21,7 +21,7 @@ pub(super) struct ReportArgs {
     ///
     /// Without this option, Markdown is printed to standard output.
     #[arg(long, value_name = "FILE")]
-    to: Option<PathBuf>,
+    output_file: Option<PathBuf>,
     #[command(flatten)]
     records: RecordArgs,
 }
@@ -37,14 +37,14 @@ pub(super) fn run(args: &ReportArgs, context: &CommandContext) -> Result<u8, Cli
         )
     })?;
 
-    let form = match &args.to {
+    let form = match &args.output_file {
         Some(file) if file.extension().is_none_or(|end| end != "md") => WrittenReport::Html,
         _ => WrittenReport::Markdown,
     };
     let text = report(&summary, &records, form)
         .map_err(|error| CliFailure::new(ExitKind::Broken, format!("{error:#}")))?;
 
-    let Some(file) = &args.to else {
+    let Some(file) = &args.output_file else {
         context.print(&text)?;
         return Ok(0);
     };

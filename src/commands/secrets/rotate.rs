@@ -2,9 +2,10 @@
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
-use crate::cli::node_args::{ReadyTimeoutArg, duration};
+use crate::cli::node_args::ReadyTimeoutArg;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::plan_args::PlanArgs;
+use crate::cli::values::parse_time;
 use crate::operations::rotate_secrets::RotateOptions;
 use crate::steps::rolling::RollingOptions;
 use clap::Args;
@@ -20,7 +21,7 @@ again. The old key is removed only when no value in etcd has it. Each API server
 restarts three times, one at a time. Older backup sets stay restorable.
 
 You can interrupt this command at any time. To continue, run it again.
-To turn the encryption on, see kube_encrypt_secret_data in docs/settings.md.";
+To turn the encryption on, see kube_encrypt_secret_data in docs/rotation.md.";
 
 /// Encrypt all Secrets with a new key
 #[derive(Debug, Args)]
@@ -29,7 +30,7 @@ pub(super) struct RotateSecretsArgs {
     #[command(flatten)]
     planning: PlanArgs,
     /// How long to watch a restarted API server before the next one
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_time)]
     soak: Duration,
     #[command(flatten)]
     ready_timeout: ReadyTimeoutArg,

@@ -25,7 +25,7 @@ const FILES: &[EmbeddedFile] = include!(concat!(env!("OUT_DIR"), "/lab.rs"));
 #[derive(Debug, Args)]
 #[command(
     disable_help_flag = true,
-    after_help = "Examples:\n  kopsrun util lab help\n  kopsrun util lab up node1 node2 node3 && kopsrun util lab etcd 35 node1 node2 node3\n  kopsrun util lab inventory >inventory.yml\n  kopsrun util lab in kopsrun etcd status -i inventory.yml\n  kopsrun util lab down"
+    after_help = "Examples:\n  kopsrun util lab help\n  kopsrun util lab up node1 node2 node3\n  kopsrun util lab etcd 35 node1 node2 node3\n  kopsrun util lab inventory >inventory.yml\n  kopsrun util lab in kopsrun etcd status -i inventory.yml\n  kopsrun util lab down"
 )]
 pub(crate) struct LabArgs {
     /// Lab command (see `kopsrun util lab help`)

@@ -9,19 +9,19 @@ use std::path::PathBuf;
 /// Write a manual page for each command
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  kopsrun util man --to /usr/local/share/man/man1 && man kopsrun-replace-node\n  kopsrun util man --markdown --to docs/reference"
+    after_help = "Examples:\n  kopsrun util man --output-dir /usr/local/share/man/man1\n  man kopsrun-replace-node"
 )]
 pub(crate) struct ManArgs {
     /// Target directory (must exist)
     #[arg(long, value_name = "DIR")]
-    to: PathBuf,
+    output_dir: PathBuf,
     /// Write Markdown instead: commands.md and modules.md
-    #[arg(long)]
+    #[arg(long, hide = true)]
     markdown: bool,
 }
 
 pub(super) fn run(args: &ManArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let dir = context.path(&args.to);
+    let dir = context.path(&args.output_dir);
     let wrong = |error| CliFailure::new(ExitKind::Input, format!("{}: {error}", dir.display()));
     if args.markdown {
         let pages = [("commands.md", commands()), ("modules.md", doc::page())];

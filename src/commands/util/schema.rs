@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 const EXAMPLES: &str = "\
 Examples:
   kopsrun util schema playbook >~/.config/kopsrun/playbook.json
-  # then, in the first line of a playbook: # yaml-language-server: $schema=~/.config/kopsrun/playbook.json";
+  # then, in the first line of a playbook:
+  # yaml-language-server: $schema=~/.config/kopsrun/playbook.json";
 
 /// Print a JSON Schema for editor completion and validation
 #[derive(Debug, Args)]

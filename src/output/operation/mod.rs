@@ -128,8 +128,15 @@ impl<W: Write> OperationRenderer<W> {
             RunEvent::Plan {
                 title,
                 notes,
+                details,
                 steps,
-            } => self.show_plan(title, notes, steps, now),
+            } => {
+                let mut notes = notes.clone();
+                if self.style.verbosity > 0 {
+                    notes.extend_from_slice(details);
+                }
+                self.show_plan(title, &notes, steps, now);
+            }
             RunEvent::StepStarted { title, .. } => {
                 self.replace_table(now);
                 self.steps_started += 1;

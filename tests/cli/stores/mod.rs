@@ -202,7 +202,7 @@ fn a_copy_comes_back_on_another_controller(here: &BackupController<'_>) {
     ];
     there.says(&["list", "--store", store], 2, &refused);
     there.says(
-        &["fetch", SET, "--to", "out", "--store", store],
+        &["fetch", SET, "--output-dir", "out", "--store", store],
         5,
         &refused,
     );
@@ -215,7 +215,7 @@ fn a_copy_comes_back_on_another_controller(here: &BackupController<'_>) {
         &["s3://sets/prod/certs-", "node1"],
     );
     there.says(
-        &["fetch", SET, "--to", "out", "--store", store],
+        &["fetch", SET, "--output-dir", "out", "--store", store],
         0,
         &["out/node1.tar"],
     );
@@ -258,7 +258,7 @@ fn a_forged_set_is_not_taken(here: &BackupController<'_>) {
     let later = "certs-20990101-000000";
     fs::rename(&folder, folder.with_file_name(later)).expect("renamed");
     there.says(
-        &["fetch", later, "--to", "out", "--store", store],
+        &["fetch", later, "--output-dir", "out", "--store", store],
         5,
         &["sets were swapped"],
     );
@@ -270,14 +270,14 @@ fn a_forged_set_is_not_taken(here: &BackupController<'_>) {
     let changed = ["it was changed there"];
     there.says(&["list", "--store", store], 2, &changed);
     there.says(
-        &["fetch", SET, "--to", "out", "--store", store],
+        &["fetch", SET, "--output-dir", "out", "--store", store],
         5,
         &changed,
     );
     fs::remove_file(folder.join("manifest.json.sig")).expect("removed");
     let unsigned = ["it is not signed", "kopsrun backup trust SET"];
     there.says(
-        &["fetch", SET, "--to", "out", "--store", store],
+        &["fetch", SET, "--output-dir", "out", "--store", store],
         5,
         &unsigned,
     );
@@ -289,7 +289,7 @@ fn a_forged_set_is_not_taken(here: &BackupController<'_>) {
         &["is trusted with its current contents", "node1"],
     );
     there.says(
-        &["fetch", SET, "--to", "out", "--store", store],
+        &["fetch", SET, "--output-dir", "out", "--store", store],
         0,
         &["out/node1.tar"],
     );
@@ -313,10 +313,14 @@ fn damaged_copies_are_found_and_mended(here: &BackupController<'_>) {
         let file = here.home.path().join("spoiled");
         fs::write(&file, bytes).expect("written");
         server.upload("sets", &key, &file);
-        here.says(&["verify", SET, "--store", store], 2, &["DAMAGED", words]);
+        here.says(
+            &["drill", "--depth=checksums", SET, "--store", store],
+            2,
+            &["DAMAGED", words],
+        );
         // It doesn't come back, and nothing is left of the try.
         there.says(
-            &["fetch", SET, "--to", "out", "--store", store],
+            &["fetch", SET, "--output-dir", "out", "--store", store],
             5,
             &[words],
         );
@@ -328,7 +332,7 @@ fn damaged_copies_are_found_and_mended(here: &BackupController<'_>) {
         &["was damaged in", "copied again"],
     );
     here.says(
-        &["verify", SET, "--store", store],
+        &["drill", "--depth=checksums", SET, "--store", store],
         0,
         &["in s3://sets/prod: intact"],
     );
@@ -340,7 +344,7 @@ fn damaged_copies_are_found_and_mended(here: &BackupController<'_>) {
         &["there is no manifest", "s3://sets/prod"],
     );
     there.says(
-        &["fetch", SET, "--to", "out", "--store", store],
+        &["fetch", SET, "--output-dir", "out", "--store", store],
         4,
         &["there is no backup set"],
     );
@@ -357,7 +361,7 @@ fn a_network_that_breaks_delays_a_copy_only(here: &BackupController<'_>) {
     );
     let store = here.server.store("sets/slow", "owner");
     here.says(
-        &["verify", SET, "--store", &store],
+        &["drill", "--depth=checksums", SET, "--store", &store],
         0,
         &["in s3://sets/slow: intact"],
     );
@@ -435,7 +439,7 @@ fn one_store_that_fails_keeps_the_other_copies(here: &BackupController<'_>) {
         &["NOT COPIED: s3://nowhere", &format!("copied to {disk}")],
     );
     here.says(
-        &["verify", SET, "--store", disk],
+        &["drill", "--depth=checksums", SET, "--store", disk],
         0,
         &[&format!("in {disk}: intact")],
     );
@@ -446,7 +450,11 @@ fn one_store_that_fails_keeps_the_other_copies(here: &BackupController<'_>) {
         &[SET, "here, ", "NoSuchBucket"],
     );
     // The directory can be used as it is.
-    here.says(&["verify", SET, "--backups-dir", disk], 0, &["intact"]);
+    here.says(
+        &["drill", "--depth=checksums", SET, "--backups-dir", disk],
+        0,
+        &["intact"],
+    );
 }
 
 /// Such a bucket takes nothing without a checksum, neither whole files nor parts.
@@ -458,7 +466,7 @@ fn a_bucket_with_object_lock_takes_sets(here: &BackupController<'_>) {
         &["copied to s3://locked"],
     );
     here.says(
-        &["verify", SET, "--store", &store],
+        &["drill", "--depth=checksums", SET, "--store", &store],
         0,
         &["in s3://locked: intact"],
     );
@@ -505,7 +513,7 @@ fn a_refusal_to_remove_is_told(here: &BackupController<'_>) {
         0,
         &["copied to s3://sets/kept"],
     );
-    let prune = ["prune", "--keep-last", "1", "--keep-verified", "0"];
+    let prune = ["prune", "--keep", "last=1,verified=0"];
     here.says(
         &prune,
         2,
@@ -516,7 +524,11 @@ fn a_refusal_to_remove_is_told(here: &BackupController<'_>) {
         ],
     );
     assert!(!here.backups().join(sets[0]).exists());
-    here.says(&["verify", sets[0]], 0, &["in s3://sets/kept: intact"]);
+    here.says(
+        &["drill", "--depth=checksums", sets[0]],
+        0,
+        &["in s3://sets/kept: intact"],
+    );
 }
 
 impl BucketServer {

@@ -198,7 +198,7 @@ fn who_has_no_files_is_asked_for_the_machines() {
         ("Worker nodes: ", "w1 w2\\n"),
         ("SSH user.*: ", "ops\\n"),
     ];
-    let script = "kopsrun init --to new.yml && cat new.yml";
+    let script = "kopsrun init --output-file new.yml && cat new.yml";
     let path = Path::new(env!("CARGO_BIN_EXE_kopsrun"))
         .parent()
         .expect("a directory");

@@ -126,7 +126,7 @@ fn the_snapshot_is_stored_while_a_worker_hangs() {
     second.wait().expect("it ends");
     assert_eq!(list_snapshots(), kept);
     for set in [&kept[0], &sets(&lab)[0]] {
-        lab.succeed(&[&["backup", "drill", set, "--etcd-only"][..], &key].concat())
+        lab.succeed(&[&["backup", "drill", set, "--depth=etcd"][..], &key].concat())
             .says(0, &["VERIFIED", "30 keys"]);
     }
 }
@@ -153,7 +153,7 @@ fn sets_are_looked_into(lab: &TestLab, plain: &str) {
     );
     lab.run(&["sh", "node1", "bash", "-c", &put]);
     let new = create(lab, &[]);
-    let words = ["backup", "diff", &new, plain, "--keys"];
+    let words = ["backup", "diff", &new, plain, "--all"];
     let lost = lab.kopsrun(&words);
     lost.says(
         2,
@@ -170,7 +170,7 @@ fn sets_are_looked_into(lab: &TestLab, plain: &str) {
     lab.succeed(&["backup", "diff", plain, plain])
         .says(0, &["the same keys"]);
 
-    lab.succeed(&["backup", "cat", &new, "configmaps/default/settings"])
+    lab.succeed(&["backup", "show", &new, "configmaps/default/settings"])
         .says(
             0,
             &[
@@ -182,17 +182,17 @@ fn sets_are_looked_into(lab: &TestLab, plain: &str) {
         );
     let raw = lab.succeed(&[
         "backup",
-        "cat",
+        "show",
         plain,
         "/registry/pods/default/pod2",
         "--raw",
     ]);
     assert_eq!(raw.stdout, "second 2");
-    lab.succeed(&["backup", "cat", plain, "namespaces/kube-system"])
+    lab.succeed(&["backup", "show", plain, "namespaces/kube-system"])
         .says(0, &[UID, "raw: "]);
-    lab.kopsrun(&["backup", "cat", plain, "configmaps/default/settings"])
+    lab.kopsrun(&["backup", "show", plain, "configmaps/default/settings"])
         .says(5, &["has no key"]);
-    lab.kopsrun(&["backup", "cat", plain, "pods/default/pod"])
+    lab.kopsrun(&["backup", "show", plain, "pods/default/pod"])
         .says(5, &["similar key: /registry/pods/default/pod1"]);
 
     let back = format!(
@@ -255,13 +255,14 @@ fn a_set_is_complete(lab: &TestLab, set: &str) {
         .says(0, &[set, "unverified"]);
     lab.succeed(&["backup", "show", set])
         .says(0, &[UID, "29 pods", "v1.31.4", "unverified", "node3"]);
-    lab.succeed(&["backup", "verify"]).says(0, &["intact"]);
+    lab.succeed(&["backup", "drill", "--depth=checksums"])
+        .says(0, &["intact"]);
     lab.kopsrun(&["backup", "show", "cluster-nope"])
         .says(4, &["there is no backup set cluster-nope"]);
 
     let out = lab.home().join("out");
     let to = out.to_str().expect("text");
-    lab.succeed(&["backup", "fetch", set, "--to", to]);
+    lab.succeed(&["backup", "fetch", set, "--output-dir", to]);
     let programs = lab.run(&["fetch-etcd", "35"]);
     let mut status = std::process::Command::new(Path::new(programs.trim()).join("etcdutl"));
     crate::machines::finish(
@@ -300,23 +301,52 @@ fn encrypted_sets_open_with_their_key_only(lab: &TestLab) {
         .says(4, &["'age1nonsense' is not an age public key"]);
     let set = create(lab, &["--recipient", recipient]);
     assert!(sealed(&backups(lab).join(&set)));
-    lab.kopsrun(&["backup", "verify", &set]).says(
-        2,
-        &["NOT READ", "encrypted and no key was given", "--identity"],
-    );
-    lab.succeed(&["backup", "verify", &set, "--identity", "key.txt"])
-        .says(0, &["intact"]);
+    lab.kopsrun(&["backup", "drill", "--depth=checksums", &set])
+        .says(
+            2,
+            &["NOT READ", "encrypted and no key was given", "--identity"],
+        );
+    lab.succeed(&[
+        "backup",
+        "drill",
+        "--depth=checksums",
+        &set,
+        "--identity",
+        "key.txt",
+    ])
+    .says(0, &["intact"]);
 
     lab.write("phrase", "correct horse battery staple\n");
     lab.write("other", "wrong horse\n");
     let set = create(lab, &["--passphrase-file", "phrase"]);
     assert!(sealed(&backups(lab).join(&set)));
-    lab.kopsrun(&["backup", "verify", &set, "--passphrase-file", "other"])
-        .says(2, &["wrong passphrase"]);
-    lab.kopsrun(&["backup", "verify", &set, "--identity", "key.txt"])
-        .says(2, &["wrong decryption key"]);
-    lab.succeed(&["backup", "verify", &set, "--passphrase-file", "phrase"])
-        .says(0, &["intact"]);
+    lab.kopsrun(&[
+        "backup",
+        "drill",
+        "--depth=checksums",
+        &set,
+        "--passphrase-file",
+        "other",
+    ])
+    .says(2, &["wrong passphrase"]);
+    lab.kopsrun(&[
+        "backup",
+        "drill",
+        "--depth=checksums",
+        &set,
+        "--identity",
+        "key.txt",
+    ])
+    .says(2, &["wrong decryption key"]);
+    lab.succeed(&[
+        "backup",
+        "drill",
+        "--depth=checksums",
+        &set,
+        "--passphrase-file",
+        "phrase",
+    ])
+    .says(0, &["intact"]);
     let left = fs::read_dir(backups(lab)).expect("sets").flatten();
     let left: Vec<_> = left
         .filter(|e| e.file_name().to_string_lossy().ends_with(".part"))
@@ -589,24 +619,15 @@ fn old_sets_go_by_rule(lab: &TestLab, plain: &str) {
     )
     .expect("written");
 
-    lab.kopsrun(&["backup", "prune"])
+    lab.kopsrun(&["backup", "prune", "--keep", "verified=1"])
         .says(5, &["no retention policy was given"]);
-    lab.succeed(&[
-        "backup",
-        "prune",
-        "--keep-last",
-        "1",
-        "--keep-verified",
-        "3",
-    ])
-    .says(0, &["too few are verified", "nothing to remove"]);
+    lab.succeed(&["backup", "prune", "--keep", "last=1,verified=3"])
+        .says(0, &["too few are verified", "nothing to remove"]);
     let dry = [
         "backup",
         "prune",
-        "--keep-last",
-        "1",
-        "--keep-verified",
-        "2",
+        "--keep",
+        "last=1,verified=2",
         "--dry-run",
     ];
     lab.succeed(&dry).says(
@@ -617,7 +638,7 @@ fn old_sets_go_by_rule(lab: &TestLab, plain: &str) {
         ],
     );
     assert_eq!(sets(lab).len(), 4, "nothing went");
-    lab.succeed(&dry[..6])
+    lab.succeed(&dry[..4])
         .says(0, &[&format!("removed {sealed}")]);
     assert_eq!(sets(lab), ["cluster-20200101-000000", plain, phrase]);
 }

@@ -61,15 +61,16 @@ pub(super) fn copies_lie_on_a_disk_and_on_another_host(lab: &TestLab) {
     lab.sh("node3", "rm /etc/kubernetes/ssl/sa.key");
     lab.succeed(&["restore", "certs", "node3", "--set", &set, "--yes"])
         .says(0, &["1 file changed", &set]);
-    lab.kopsrun(&["backup", "verify", &set]).says(
-        2,
-        &[
-            &format!("{set}: intact"),
-            &format!("in {BOX}: DAMAGED"),
-            "files were swapped",
-            &format!("in {disk}: intact"),
-        ],
-    );
+    lab.kopsrun(&["backup", "drill", "--depth=checksums", &set])
+        .says(
+            2,
+            &[
+                &format!("{set}: intact"),
+                &format!("in {BOX}: DAMAGED"),
+                "files were swapped",
+                &format!("in {disk}: intact"),
+            ],
+        );
     lab.succeed(&["backup", "copy", &set])
         .says(0, &["copied again", "already"]);
 
@@ -92,14 +93,7 @@ pub(super) fn copies_lie_on_a_disk_and_on_another_host(lab: &TestLab) {
         .says(0, &["copied to", "already"]);
 
     // Each place lets go by itself; the one proven set stays in all.
-    let rule = [
-        "backup",
-        "prune",
-        "--keep-last",
-        "1",
-        "--keep-verified",
-        "1",
-    ];
+    let rule = ["backup", "prune", "--keep", "last=1,verified=1"];
     lab.succeed(&rule);
     lab.succeed(&["backup", "drill", &new])
         .says(0, &["VERIFIED"]);

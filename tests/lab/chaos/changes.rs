@@ -42,7 +42,7 @@ impl ChaosCluster {
         }
 
         let is_partial = |word: &&str| {
-            ["--limit", "--back", "--to"]
+            ["--limit", "--rollback", "--to"]
                 .iter()
                 .any(|option| word.starts_with(option))
         };
@@ -189,7 +189,7 @@ impl ChaosCluster {
         Some(outcome)
     }
 
-    /// Allows for what docs/disaster-recovery.md says of a restore that could not read the nodes:
+    /// Allows for what docs/recovery-reference.md says of a restore that could not read the nodes:
     /// they are as in the set, and the operator removes those that have left.
     fn forget_newest_nodes(&mut self) {
         if self.layout == ChaosLayout::Services {

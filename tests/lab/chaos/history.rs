@@ -13,23 +13,23 @@ pub enum ChaosLayout {
 
 /// The word for the set that the last [`DRILL`] has verified.
 pub const OLDER: &str = "OLDER";
-pub const DRILL: &str = "backup drill --etcd-only";
+pub const DRILL: &str = "backup drill --depth=etcd";
 
 /// These operations have no partner. One of them comes before the set.
 const SINGLE_OPERATIONS: [&str; 6] = [
     "etcd defrag --free 0",
-    "etcd compact --keep 0",
-    "etcd snapshot",
+    "etcd compact --keep-revisions 0",
+    "backup create --only etcd",
     "certs renew --ca",
-    "backup certs; restore certs node1",
+    "backup create --only certs; restore certs node1",
     "backup create; restore objects latest secret/card --overwrite",
 ];
 
 const CA_ROTATION: &str = "certs rotate; certs rotate --commit";
 /// The older set is the one that the rotation takes. It has both CAs, and the rotation's lock.
-const CA_ROTATION_WITH_SET: &str = "certs rotate; backup drill --etcd-only; certs rotate --commit";
+const CA_ROTATION_WITH_SET: &str = "certs rotate; backup drill --depth=etcd; certs rotate --commit";
 const KEY_ROTATION: &str =
-    "edit encryption; apply; backup create; backup drill --etcd-only; secrets rotate";
+    "edit encryption; apply; backup create; backup drill --depth=etcd; secrets rotate";
 const SETTING: &str = "edit setting; apply";
 const NEW_CONTROL_PLANE: &str = "add-node node7";
 const HEALING: &str = "fault StoppedKubelet node4; heal --once; repair";
@@ -155,7 +155,7 @@ pub fn draw_history(seed: u64) -> Vec<ChaosEvent> {
         first,
         pick_one(seed, "second change", &others),
         pick_one(seed, "ending", kind.endings),
-        "repair; restore commit",
+        "repair; restore etcd --commit",
     ];
     history.extend(parts.into_iter().flat_map(parse_history));
     history

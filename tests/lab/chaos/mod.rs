@@ -168,16 +168,18 @@ impl ChaosCluster {
     fn complete_command(&self, words: &[&str]) -> Vec<String> {
         let more = match words {
             ["patch" | "upgrade", ..] => {
-                "--yes --soak=0 --ready-timeout=90 --drain-timeout=60 --without-backup"
+                "--yes --soak=0 --ready-timeout=90s --drain-timeout=60s --skip-check=backup"
             }
-            ["replace-node", ..] => "--yes --ready-timeout=90 --drain-timeout=60 --without-backup",
-            ["add-node", ..] => "--yes --ready-timeout=90 --without-backup",
-            ["remove-node", ..] | ["node", "drain", ..] => "--yes --drain-timeout=60",
-            ["certs", "rotate", ..] => "--yes --without-backup",
-            ["apply", ..] => "--yes --soak=1s --without-backup",
+            ["replace-node", ..] => {
+                "--yes --ready-timeout=90s --drain-timeout=60s --skip-check=backup"
+            }
+            ["add-node", ..] => "--yes --ready-timeout=90s --skip-check=backup",
+            ["remove-node", ..] | ["node", "drain", ..] => "--yes --drain-timeout=60s",
+            ["certs", "rotate", ..] => "--yes --skip-check=backup",
+            ["apply", ..] => "--yes --soak=1s --skip-check=backup",
             ["secrets", "rotate", ..] => "--yes --soak=1s",
-            ["heal", ..] => "-c heal.yml",
-            ["node" | "backup", ..] | ["etcd", "snapshot", ..] => "",
+            ["heal", ..] => "--config heal.yml",
+            ["node" | "backup", ..] => "",
             _ => "--yes",
         };
         let keys = self
@@ -221,7 +223,7 @@ impl ChaosCluster {
         }
         let mut refusals = Vec::new();
         // Once one of the two has dropped keys, the other is refused.
-        for end in ["--commit", "--back"] {
+        for end in ["--commit", "--rollback"] {
             let outcome = self
                 .play_command(&["certs", "rotate", end], None)
                 .expect("not killed");

@@ -147,7 +147,7 @@ fn cluster_is_upgraded(lab: &TestLab) {
 }
 
 fn authorities_are_rotated(lab: &TestLab) {
-    lab.succeed(&["certs", "rotate", "--yes", "--without-backup"]);
+    lab.succeed(&["certs", "rotate", "--yes", "--skip-check=backup"]);
     lab.succeed(&["certs", "rotate", "--yes", "--commit"]);
     assert_conforms(lab, "node1", "a CA rotation");
 }

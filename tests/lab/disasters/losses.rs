@@ -161,7 +161,7 @@ fn etcd_on_its_own_hosts_comes_back_from_each_loss() {
     for count in 2..=3 {
         declare_own_etcd_hosts(lab, "node1", &ETCD_HOSTS[..count]);
         let host = ETCD_HOSTS[count - 1];
-        lab.succeed(&["add-node", host, "--yes", "--without-backup"]);
+        lab.succeed(&["add-node", host, "--yes", "--skip-check=backup"]);
     }
 
     cluster.lose_data(LOSE);

@@ -23,7 +23,7 @@ pub fn proven_set(lab: &TestLab) -> String {
 
 pub fn drilled_set(lab: &TestLab) -> String {
     // An API server costs seconds, and these scenarios are about what comes after the drill.
-    lab.succeed(&["backup", "drill", "--etcd-only"])
+    lab.succeed(&["backup", "drill", "--depth=etcd"])
         .says(0, &["VERIFIED"]);
     newest_set(lab)
 }
@@ -151,14 +151,14 @@ fn the_control_plane_takes_its_new_certificates() {
         || PLANES.map(|host| lab.sh(host, "systemctl show -p MainPID --value kube-apiserver"));
     let before = pids();
     let renew = ["certs", "renew", "--yes", "--only", "kubernetes"];
-    let ending = [&renew[..], &["--within", "60"]].concat();
+    let ending = [&renew[..], &["--within", "60d"]].concat();
     lab.kopsrun(&ending)
         .says(0, &["2 certificates in 4 files on 2 hosts"]);
     assert_eq!(pids(), before, "nothing that runs reads it");
     lab.kopsrun(&["certs", "list", "--bad"])
         .says(0, &["kubernetes-admin"]);
 
-    lab.kopsrun(&[&renew[..], &["--days", "365"]].concat())
+    lab.kopsrun(&[&renew[..], &["--valid-for", "365d"]].concat())
         .says(0, &["restarting kube-apiserver", "front-proxy"]);
     assert!(pids().iter().zip(&before).all(|(now, then)| now != then));
     assert_eq!(

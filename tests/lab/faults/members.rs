@@ -47,7 +47,7 @@ impl MemberWork {
         match self {
             Self::Play => (format!("play faults.yml -e round={number}"), None),
             Self::Backup => ("backup create".to_owned(), None),
-            Self::Snapshot => ("etcd snapshot".to_owned(), None),
+            Self::Snapshot => ("backup create --only etcd".to_owned(), None),
             Self::Replace => {
                 lab.run(&["replace", node]);
                 (

@@ -54,14 +54,14 @@ fn nodes_come_and_go_whatever_happens() {
             }
             1 => {
                 lab.sh(node, "systemctl stop kubelet");
-                under_a_blow("heal --once -c heal.yml", None);
+                under_a_blow("heal --once --config heal.yml", None);
                 let silent = ["--for=condition=Ready=Unknown", "--timeout=40s"];
                 // It stays Ready where the run above has started its kubelet already.
                 if lab.sh(node, "systemctl is-active kubelet; true") != "active" {
                     cluster.kubectl(&[&["wait", "node", node], &silent[..]].concat());
                 }
                 until("the kubelet runs", 240, || {
-                    let healing = lab.kopsrun(&["heal", "--once", "-c", "heal.yml"]);
+                    let healing = lab.kopsrun(&["heal", "--once", "--config", "heal.yml"]);
                     match lab.sh(node, "systemctl is-active kubelet; true") {
                         state if state == "active" => Ok(()),
                         state => Err(format!("{node}: {state}, after {healing}")),
@@ -70,7 +70,7 @@ fn nodes_come_and_go_whatever_happens() {
             }
             // Once they have the version there is nothing to do: it is asked for all the same.
             _ => under_a_blow(
-                &format!("upgrade --to {NEW} --yes --soak 0 --without-backup"),
+                &format!("upgrade --to {NEW} --yes --soak 0 --skip-check=backup"),
                 None,
             ),
         }

@@ -234,7 +234,8 @@ fn writer_moves_only_when_its_machine_is_off() {
     declare_ipmi(lab, "node6", "node6");
     lab.run(&["cut", "node6"]);
     falls_silent(&cluster, "node6");
-    run_line(lab, "remove-node node6 --yes --despite-others").says(0, &["Power off node6"]);
+    run_line(lab, "remove-node node6 --yes --skip-check=other-operators")
+        .says(0, &["Power off node6"]);
     assert!(read_fencing(&cluster, "node6").0);
     run_line(lab, "node unfence node6 --yes").says(5, &["no longer a part"]);
     let search = crate::machines::finish(

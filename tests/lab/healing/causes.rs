@@ -85,7 +85,7 @@ fn each_cause_gets_its_own_remedy_or_a_message() {
     }
     assert_eq!(untouched(), before);
     // Its kubelet takes a while to notice that the way is open again.
-    lab.succeed(&["heal", "pause", "node4", "-m", "the network is back"]);
+    lab.succeed(&["heal", "pause", "node4", "--message", "the network is back"]);
     lab.run(&["unpart"]);
     status_says("incidents     none");
     inbox.wait_for("node4: the node is running but cannot reach the API server");

@@ -73,7 +73,7 @@ fn a_pause_a_veto_and_a_dry_run_do_what_they_say() {
     cluster.until("the step waits for the cloud", || {
         lab.home().join("asked").exists()
     });
-    lab.kopsrun(&["heal", "pause", "-m", "stop"])
+    lab.kopsrun(&["heal", "pause", "--message", "stop"])
         .says(0, &["is under way on node5"]);
     lab.write("closed", r#"{"closed": null}"#);
     daemon.until_said("is blocked by G2");

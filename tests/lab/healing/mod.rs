@@ -59,7 +59,7 @@ impl HealDaemon {
         let file = format!("{name}.yml");
         lab.write(&file, settings);
         let log = lab.home().join(format!("{name}.log"));
-        let mut command = lab.command(&["heal", "-c", &file]);
+        let mut command = lab.command(&["heal", "--config", &file]);
         command
             .envs(secrets.iter().copied())
             .stderr(File::create(&log).expect("a log"));
@@ -208,7 +208,7 @@ fn sick_nodes_are_healed_and_everything_is_taken_back() {
 fn a_plan_changes_nothing(cluster: &KubeCluster) {
     let lab = &cluster.0;
     lab.write("plan.yml", SETTINGS);
-    let plan = ["heal", "-c", "plan.yml", "--plan"];
+    let plan = ["heal", "--config", "plan.yml", "--plan"];
     lab.kopsrun(&plan).says(0, &["node4", "healthy"]);
     fails(cluster, "node4", true);
     lab.kopsrun(&plan).says(
@@ -216,7 +216,7 @@ fn a_plan_changes_nothing(cluster: &KubeCluster) {
         &["the node is Ready, but a check fails", "isolate the node"],
     );
     let ran = lab.kopsrun(&[
-        "heal", "explain", "node4", "-c", "plan.yml", "--output", "json",
+        "heal", "status", "node4", "--config", "plan.yml", "--output", "json",
     ]);
     let reported: Value =
         serde_json::from_str(&ran.stdout).unwrap_or_else(|e| panic!("{e}: {ran}"));
@@ -270,7 +270,7 @@ fn a_failing_service_takes_its_node_out_and_back(cluster: &KubeCluster, daemon: 
         fails(cluster, node, false);
     }
     cluster.until("the storm is over", || {
-        let said = lab.kopsrun(&["heal", "--plan", "-c", "plan.yml"]);
+        let said = lab.kopsrun(&["heal", "--plan", "--config", "plan.yml"]);
         said.code == 0
     });
 }
@@ -281,8 +281,16 @@ fn another_daemon_goes_on_where_one_was_killed(cluster: &KubeCluster, daemon: He
         .replace("9427", "9428")
         .replace("heal.jsonl", "two.jsonl");
     let other = HealDaemon::start(cluster, "two", &settings);
-    lab.kopsrun(&["heal", "pause", "node4", "--for", "1h", "-m", "a test"])
-        .says(0, &["healing is paused for node4"]);
+    lab.kopsrun(&[
+        "heal",
+        "pause",
+        "node4",
+        "--for",
+        "1h",
+        "--message",
+        "a test",
+    ])
+    .says(0, &["healing is paused for node4"]);
     lab.sh(
         "node4",
         "systemctl kill -s KILL kubelet; systemctl stop kubelet",
@@ -311,14 +319,7 @@ fn another_daemon_goes_on_where_one_was_killed(cluster: &KubeCluster, daemon: He
     });
     let history = lab.home().join("heal.jsonl");
     assert!(history.exists(), "no audit file");
-    lab.bare(&[
-        "heal",
-        "simulate",
-        "-c",
-        "one.yml",
-        "--history",
-        "heal.jsonl",
-    ])
-    .says(0, &["node5", "isolate the node"]);
+    lab.bare(&["heal", "--config", "one.yml", "--history", "heal.jsonl"])
+        .says(0, &["node5", "isolate the node"]);
     other.kill();
 }

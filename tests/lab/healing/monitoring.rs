@@ -1,8 +1,8 @@
 //! A real Prometheus and a real Alertmanager: what they know of nodes is a reason to act, or a reason to wait, and they hear of us.
 
 use super::{HealDaemon, isolated};
-use crate::machines::finish;
 use crate::machines::kubernetes::KubeCluster;
+use crate::machines::{TestLab, finish};
 use std::process::{Child, Command, Stdio};
 
 const PROMETHEUS: &str = "\
@@ -38,11 +38,12 @@ rules:
 "#;
 
 /// Programs in the lab's network, which end with the test.
+#[derive(Default)]
 pub struct LabPrograms(Vec<Child>);
 
 impl LabPrograms {
-    fn start(&mut self, cluster: &KubeCluster, program: &str, words: &[&str]) {
-        let mut command: Command = cluster.0.inside(program);
+    pub fn start(&mut self, lab: &TestLab, program: &str, words: &[&str]) {
+        let mut command: Command = lab.inside(program);
         command
             .args(words)
             .stdout(Stdio::null())
@@ -65,7 +66,7 @@ pub fn start_prometheus(cluster: &KubeCluster) -> LabPrograms {
     cluster.0.write("prometheus.yml", PROMETHEUS);
     cluster.0.write("alert.yml", ALERT);
 
-    let mut programs = LabPrograms(Vec::new());
+    let mut programs = LabPrograms::default();
     let exporter = [
         "-m",
         "http.server",
@@ -75,9 +76,9 @@ pub fn start_prometheus(cluster: &KubeCluster) -> LabPrograms {
         "--directory",
         "exporter",
     ];
-    programs.start(cluster, "python3", &exporter);
+    programs.start(&cluster.0, "python3", &exporter);
     programs.start(
-        cluster,
+        &cluster.0,
         "prometheus",
         &[
             "--config.file=prometheus.yml",
@@ -99,7 +100,7 @@ pub fn prometheus_and_alertmanager_speak_of_nodes(cluster: &KubeCluster) {
 
     let mut programs = start_prometheus(cluster);
     programs.start(
-        cluster,
+        &cluster.0,
         "prometheus-alertmanager",
         &[
             "--config.file=alertmanager.yml",

@@ -38,7 +38,13 @@ fn daemon(cluster: &KubeCluster, pair: usize, host: &str) -> Child {
     command
         .arg(format!("--net=/run/netns/lab.{}.{host}", lab.lab_name()))
         .arg(env!("CARGO_BIN_EXE_kopsrun"))
-        .args(["heal", "-c", &format!("{host}.yml"), "-i", "inventory.yml"])
+        .args([
+            "heal",
+            "--config",
+            &format!("{host}.yml"),
+            "-i",
+            "inventory.yml",
+        ])
         .env("HOME", lab.home())
         .env("XDG_STATE_HOME", lab.home().join(host))
         .current_dir(lab.home())

@@ -28,7 +28,7 @@ pub fn an_agent_needs_no_more_than_its_manifests_give(cluster: &KubeCluster) {
     let manifests = [
         "heal",
         "manifests",
-        "-c",
+        "--config",
         "agent.yml",
         "--image",
         "kopsrun",
@@ -55,8 +55,8 @@ pub fn an_agent_needs_no_more_than_its_manifests_give(cluster: &KubeCluster) {
     let root = lab.disk("node4").join("root");
     fs::write(root.join("agent.yml"), SETTINGS).expect("written");
     fs::write(root.join("agent.conf"), credentials(cluster)).expect("written");
-    let agent = "systemd-run --quiet --unit=agent --setenv=HOME=/root kopsrun heal agent --node node4 \
-         -c /root/agent.yml --kubeconfig /root/agent.conf";
+    let agent = "systemd-run --quiet --unit=agent --setenv=HOME=/root kopsrun heal --node node4 \
+         --config /root/agent.yml --kubeconfig /root/agent.conf";
     lab.sh("node4", agent);
     fails(cluster, "node4", true);
     cluster.until("node4 has taken itself out of service", || {

@@ -53,13 +53,13 @@ fn a_lying_api_server_runs_nothing_here(lab: &TestLab) {
     for (seed, words) in (1..).zip([
         &["status"][..],
         &["doctor"],
-        &["heal", "--plan", "-c", "heal.yml"],
+        &["heal", "--plan", "--config", "heal.yml"],
         &["heal", "status"],
         &["node", "drain", "node5", "--plan"],
         &["add-node", "node7", "--plan"],
         &["remove-node", "node5", "--plan"],
         &["replace-node", "node5", "--with", "node7", "--plan"],
-        &["upgrade", "--to", NEW, "--plan", "--without-backup"],
+        &["upgrade", "--to", NEW, "--plan", "--skip-check=backup"],
     ]) {
         withstands(lab, "node1", words, seed);
     }
@@ -106,7 +106,7 @@ fn a_bad_worker_doesnt_shape_a_new_one(lab: &TestLab) {
             "--yes",
             "--soak=0",
             "--ready-timeout=5s",
-            "--drain-timeout=5",
+            "--drain-timeout=5s",
         ],
         3,
     );
@@ -132,7 +132,10 @@ fn a_kubeconfig_of_a_host_runs_nothing_here(cluster: &KubeCluster) {
     for plane in &PLANES[1..] {
         lab.sh(plane, &write);
     }
-    for words in [&["status"][..], &["access", "kubeconfig", "--to", path]] {
+    for words in [
+        &["status"][..],
+        &["access", "kubeconfig", "--output-file", path],
+    ] {
         let ran = lab.kopsrun(words);
         assert!(
             ran.text().contains("is not allowed in a kubeconfig"),

@@ -78,7 +78,13 @@ impl<'a> PlantedPrograms<'a> {
             self.lab.sh(host, "rm -r /var/lib/etcd/member");
         }
         self.run(&["recover", "--plan"]);
-        self.run(&["restore", "etcd", &set, "--yes", "--unverified"]);
+        self.run(&[
+            "restore",
+            "etcd",
+            &set,
+            "--yes",
+            "--skip-check=verification",
+        ]);
         self.assert_harmless();
         for host in self.hosts {
             let words = ["get", "/k", "--print-value-only"];

@@ -101,7 +101,7 @@ fn an_immutable_copy_of_the_ca_keeps_no_key_alive(cluster: &KubeCluster) {
     let warning = "has not updated kube-root-ca.crt in shop";
     cluster
         .0
-        .kopsrun(&[&rotate[..], &["--without-backup", "--only=kubernetes"]].concat())
+        .kopsrun(&[&rotate[..], &["--skip-check=backup", "--only=kubernetes"]].concat())
         .says(0, &[warning]);
     cluster
         .0

@@ -37,10 +37,10 @@ fn start_guide_cluster(name: &str) -> KubeCluster {
     );
     lab.bare(&[
         "init",
-        "--from=kubeadm",
+        "--installer=kubeadm",
         "--user=root",
         &key,
-        "--to=inventory.yml",
+        "--output-file=inventory.yml",
     ])
     .says(0, &["login works on 2 of 2"]);
     cluster
@@ -133,7 +133,7 @@ fn a_worker_is_replaced_and_what_would_fail_after_a_restart_is_refused() {
         "kubelet_max_pods: 50\nkubeadm_cluster_configuration: {{controllerManager: {{extraArgs: [{flag}]}}}}\n"
     );
     lab.write("group_vars/all.yml", &settings);
-    let applied = lab.kopsrun(&["apply", "--yes", "--without-backup"]);
+    let applied = lab.kopsrun(&["apply", "--yes", "--skip-check=backup"]);
     assert!(
         applied.code != 0 && applied.text().contains("a test Deployment got no pod"),
         "{applied}"
@@ -144,14 +144,19 @@ fn a_worker_is_replaced_and_what_would_fail_after_a_restart_is_refused() {
     );
 
     // Without a trial start, the node has the setting for a while, and falls back.
-    lab.kopsrun(&["apply", "--yes", "--without-backup", "--without-trial"])
-        .says(
-            2,
-            &[
-                "a test Deployment got no pod",
-                "node1 has its old settings back",
-            ],
-        );
+    lab.kopsrun(&[
+        "apply",
+        "--yes",
+        "--skip-check=backup",
+        "--skip-check=trial-start",
+    ])
+    .says(
+        2,
+        &[
+            "a test Deployment got no pod",
+            "node1 has its old settings back",
+        ],
+    );
 
     lab.write("group_vars/all.yml", "kubelet_max_pods: 50\n");
     lab.kopsrun(&["apply", "--plan"])

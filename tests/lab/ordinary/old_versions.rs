@@ -75,7 +75,7 @@ fn run_daily_jobs(name: &str, version: &str) -> KubeCluster {
 
 fn obstacles_of_an_upgrade_are_named(cluster: &KubeCluster) {
     let lab = &cluster.0;
-    let upgrade = ["upgrade", "--to=1.22", "--without-backup", "--yes"];
+    let upgrade = ["upgrade", "--to=1.22", "--skip-check=backup", "--yes"];
     let socket = "kubeadm.alpha.kubernetes.io/cri-socket";
 
     cluster.kubectl(&["annotate", "node", "node2", &format!("{socket}-")]);
@@ -139,7 +139,7 @@ fn daily_jobs_work_on_1_29() {
 
 /// Returns the shell blocks under a heading of the page about upgrades.
 fn list_documented_steps(heading: &str) -> Vec<&'static str> {
-    let page = include_str!("../../../docs/upgrades.md");
+    let page = include_str!("../../../docs/upgrades-reference.md");
     let (_, rest) = page
         .split_once(&format!("### {heading}\n"))
         .expect("a heading");

@@ -92,7 +92,7 @@ fn a_member_is_found_without_its_address_in_the_inventory() {
     let lab = &cluster.0;
 
     lab.sh("node2", "systemctl stop etcd");
-    lab.kopsrun(&["remove-node", "node3", "--yes", "--without-backup"])
+    lab.kopsrun(&["remove-node", "node3", "--yes", "--skip-check=backup"])
         .says(5, &["etcd3 is healthy"]);
     assert_eq!(lab.sh("node3", "systemctl is-active etcd"), "active");
 
@@ -124,8 +124,8 @@ fn a_member_is_found_without_its_address_in_the_inventory() {
         "remove-node",
         "node3",
         "--yes",
-        "--fenced",
-        "--without-backup",
+        "--fenced=node3",
+        "--skip-check=backup",
     ]);
     let members = lab.etcdctl("node2", &["member", "list"]);
     assert_eq!(members.lines().count(), 2, "{members}");
@@ -171,7 +171,7 @@ fn dead_nodes_are_replaced_without_their_addresses_in_the_inventory() {
     for command in ["remove-node", "replace-node"] {
         cluster
             .0
-            .kopsrun(&[command, "worker5", "--fenced", "--yes"])
+            .kopsrun(&[command, "worker5", "--fenced=worker5", "--yes"])
             .says(5, &["unknown which node worker5 is", "node5 (10.99.0.15)"]);
     }
     cluster.0.write("mycluster/inventory.ini", INVENTORY);

@@ -139,7 +139,7 @@ fn a_patch_costs_fewer_requests_than_drain_and_reboot() {
     });
     assert_healthy(&cluster, "reboots by hand");
 
-    let patch = ["patch", "--reboot=always", "--without-backup", "--yes"];
+    let patch = ["patch", "--reboot=always", "--skip-check=backup", "--yes"];
     let ours = record_requests(lab, "kopsrun patch", || {
         println!("{}", lab.succeed(&patch).text());
     });

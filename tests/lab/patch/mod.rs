@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::fs;
 use std::time::Duration;
 
-const PATCH: [&str; 4] = ["patch", "--yes", "--soak=0", "--without-backup"];
+const PATCH: [&str; 4] = ["patch", "--yes", "--soak=0", "--skip-check=backup"];
 pub const BOOT: &str = "cat /proc/sys/kernel/random/boot_id";
 
 /// After each eviction it is back on the node, which once kept a drain from ending.
@@ -40,7 +40,7 @@ fn six_nodes_are_patched() {
     while_a_service_goes_on(KubeCluster::new("patchall"), &[], |cluster| {
         let lab = &cluster.0;
         security_updates_are_installed(cluster, &NODES);
-        lab.succeed(&[&PATCH[..], &["--limit=node5", "--packages=held"]].concat());
+        lab.succeed(&[&PATCH[..], &["--limit=node5", "--package=held"]].concat());
         assert_eq!(
             lab.sh(
                 "node5",
@@ -95,7 +95,7 @@ fn security_updates_are_installed(cluster: &KubeCluster, hosts: &[&str]) {
         &["--security", "--advisory=trivy.json", "--limit", &limit],
     ]
     .concat();
-    lab.kopsrun(&[&patch[..], &["--packages=typo"]].concat())
+    lab.kopsrun(&[&patch[..], &["--package=typo"]].concat())
         .says(5, &["typo is not installed on any"]);
     lab.kopsrun(&[&patch[..], &["--window=01:00-01:00"]].concat())
         .says(2, &["window is closed", "PENDING"]);
@@ -151,7 +151,7 @@ fn dnf_keeps_to_its_excludes(lab: &TestLab) {
     lab.kopsrun(&patch)
         .says(0, &["held back: held", "1 CVE OPEN"]);
     assert_eq!(versions(), "12");
-    lab.kopsrun(&[&patch[..], &["--packages=held", "--reboot=always"]].concat())
+    lab.kopsrun(&[&patch[..], &["--package=held", "--reboot=always"]].concat())
         .says(0, &["rebooted", "1 CVE fixed"]);
     assert_eq!(versions(), "22");
 }

@@ -247,7 +247,7 @@ fn rotate_authority(cluster: &QuirkyCluster<'_>) -> CellResult {
             &["certs", "rotate", "--yes", last],
         )
     };
-    if run("--without-backup")?.is_none() {
+    if run("--skip-check=backup")?.is_none() {
         return Ok(());
     }
     let text = run("--commit")?.map(|ran| ran.text()).unwrap_or_default();

@@ -22,7 +22,7 @@ fn its_members_are_replaced_alone_move_along_and_keep_no_main_one_waiting() {
     lab.write_inventory();
     lab.etcdctl("node1", &[EVENTS, "put", "/event", "kept"]);
     let replace = |words: &[&str]| {
-        lab.kopsrun(&[&["replace-node", "--yes", "--without-backup"], words].concat())
+        lab.kopsrun(&[&["replace-node", "--yes", "--skip-check=backup"], words].concat())
     };
     let has_event = |host| {
         lab.etcdctl(host, &[EVENTS, "get", "/event"])

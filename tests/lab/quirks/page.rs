@@ -1,4 +1,4 @@
-//! docs/layouts.md is the table, as far as `make test-long` has seen it. `INSTA_UPDATE=always` rewrites it.
+//! tests/layouts.md is the table, as far as `make test-long` has seen it. `INSTA_UPDATE=always` rewrites it.
 
 use super::cells::{OPERATIONS, QuirkOperation};
 use super::table::ROWS;
@@ -10,19 +10,15 @@ use std::path::Path;
 use std::process::Command;
 
 const INTRODUCTION: &str = "\
-# Supported layouts and versions
+# Test results by layout and version
 
 <!-- Generated from tests/lab/quirks/table.rs and tests/long-results.txt. -->
 
-Look up how your etcd is set up. Each row is a real cluster in the [lab](../lab/README.md), and `make test-long` runs each operation on it.
+[Supported layouts](../docs/layouts.md) sums this up for users. Each row is a real cluster in the [lab](../lab/README.md), and `make test-long` runs each operation on it.
 
 - **works**: the command succeeds. Afterwards every member serves the right data from the right place, under its old name and URLs.
 - **refused**: the plan stops and names the cause. Nothing is changed.
 - **not seen**: it should work, or be refused, but that row's test has no recorded pass. The last column has the date and the commit of its last recorded run.
-
-The control plane and the kubelet need their usual names, such as `kube-apiserver.service` or `/etc/kubernetes/manifests/kube-apiserver.yaml`.
-With another name, or a copy beside the manifest, backups work. But that node is not upgraded, removed or copied, and such a control plane is
-not stopped for a restore. `kopsrun doctor` says what it has recognised on your hosts, and what would be refused.
 
 | column | command |
 |---|---|
@@ -49,7 +45,7 @@ const OLD_TESTS: [(&str, &str); 5] = [
     ("daily_jobs_work_on_1_29", "1.29 | the daily jobs"),
     (
         "one_upgrade_goes_from_1_20_to_1_25",
-        "1.20 with Docker | the [steps by hand](upgrades.md#from-docker-to-containerd), then one `upgrade` to 1.25",
+        "1.20 with Docker | the steps by hand, then one `upgrade` to 1.25",
     ),
     (
         "upgrades_go_from_1_29_to_1_37",
@@ -189,12 +185,22 @@ fn the_page_of_layouts_shows_the_table() {
     }
     let results = fs::read_to_string(root.join("tests/long-results.txt")).expect("the results");
     let page = render_page(&sentences, &results).expect("a string");
-    let path = root.join("docs/layouts.md");
+    let path = root.join("tests/layouts.md");
     if std::env::var("INSTA_UPDATE").is_ok_and(|value| value == "always") {
         fs::write(&path, &page).expect("written");
     }
     assert!(
         fs::read_to_string(&path).is_ok_and(|text| text == page),
-        "docs/layouts.md is out of date; run this test with INSTA_UPDATE=always"
+        "tests/layouts.md is out of date; run this test with INSTA_UPDATE=always"
     );
+}
+
+/// The users' page lists only the layouts on which something is refused.
+#[test]
+fn the_page_for_users_names_each_layout_with_a_refusal() {
+    let page = include_str!("../../../docs/layouts.md");
+    for (name, row) in ROWS {
+        let is_named = page.contains(&format!("(`{}`)", name.replace('_', "-")));
+        assert_eq!(is_named, !row.refused.is_empty(), "docs/layouts.md: {name}");
+    }
 }

@@ -30,7 +30,7 @@ impl MemberCluster {
     pub fn with(lab: TestLab) -> Self {
         let cluster = Self { lab };
         cluster.etcdctl("node1", &["put", KEY, VALUE]);
-        cluster.lab.succeed(&["backup", "certs"]);
+        cluster.lab.succeed(&["backup", "create", "--only=certs"]);
         cluster
     }
 
@@ -90,7 +90,11 @@ impl MemberCluster {
 
     /// Replace the member of `node`; nobody is asked.
     pub fn replace(&self, node: &str, more: &[&str]) -> FinishedCommand {
-        let words = [&["replace-node", node, "--yes", "--without-backup"], more].concat();
+        let words = [
+            &["replace-node", node, "--yes", "--skip-check=backup"],
+            more,
+        ]
+        .concat();
         self.lab.kopsrun(&words)
     }
 }

@@ -129,7 +129,7 @@ fn a_host_that_leaves_during_a_rotation_keeps_no_key() {
     };
     cluster
         .lab
-        .succeed(&["certs", "rotate", "--yes", "--without-backup"]);
+        .succeed(&["certs", "rotate", "--yes", "--skip-check=backup"]);
     assert!(list_keys().contains("/ca-key.pem") && list_keys().contains("kopsrun-rotation"));
 
     cluster.replace("node3", &["--with", "node4"]).says(0, &[]);

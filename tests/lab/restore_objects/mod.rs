@@ -203,10 +203,11 @@ impl ShopCluster {
             .says(2, &["- /registry/configmaps/shop/texts"]);
         self.0.apply(
             &self
-                .run_line(&format!("backup cat {set} configmaps/shop/texts"))
+                .run_line(&format!("backup show {set} configmaps/shop/texts"))
                 .stdout,
         );
-        self.run_line("etcd compact --keep 0 --yes").says(0, &[]);
+        self.run_line("etcd compact --keep-revisions 0 --yes")
+            .says(0, &[]);
         self.run_line("restore objects --deleted cm/map-1 -n shop --yes")
             .says(0, &["history has no cm/map-1", " s old"]);
         assert_eq!(self.read_state(), before);
@@ -253,7 +254,13 @@ fn deletions_are_undone_while_others_write() {
     shop.kubectl("label node node4 node-role.kubernetes.io/shop=newer");
     shop.kubectl("cordon node4");
     shop.run_line(&format!("restore etcd {set} --rollback --yes"))
-        .says(0, &["ROLLBACK", "2 of 2 nodes Ready"]);
+        .says(
+            0,
+            &[
+                "DOWNTIME: the API is down during the rollback",
+                "2 of 2 nodes Ready",
+            ],
+        );
     let marks = shop.kubectl("get node node4 -o jsonpath={.metadata.labels}{.spec}");
     assert!(
         marks.contains("newer") && marks.contains(r#""unschedulable":true"#),

@@ -87,7 +87,7 @@ fn killed_rotation_outlives_its_first_host() {
             "replace-node",
             "node1",
             "--yes",
-            "--without-backup",
+            "--skip-check=backup",
             "--accept-new-host-key=node1",
         ],
         &[],

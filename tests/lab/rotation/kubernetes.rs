@@ -226,7 +226,7 @@ fn earlier_set_and_an_upgrade_bring_no_old_key_back() {
         "--yes",
         "--soak=0",
         "--limit=node1",
-        "--without-trial",
+        "--skip-check=trial-start",
         "--pod-selector=app=none",
     ];
     run_shown(lab, &upgrade, &[]).says(5, &["is under way"]);

@@ -7,9 +7,9 @@ mod kubernetes;
 
 use crate::machines::{FinishedCommand, TestLab};
 
-const ROTATE: [&str; 4] = ["certs", "rotate", "--yes", "--without-backup"];
+const ROTATE: [&str; 4] = ["certs", "rotate", "--yes", "--skip-check=backup"];
 const COMMIT: [&str; 4] = ["certs", "rotate", "--yes", "--commit"];
-const BACK: [&str; 4] = ["certs", "rotate", "--yes", "--back"];
+const BACK: [&str; 4] = ["certs", "rotate", "--yes", "--rollback"];
 
 #[track_caller]
 fn run_shown(lab: &TestLab, words: &[&str], more: &[&str]) -> FinishedCommand {

@@ -36,7 +36,7 @@ impl<'a> ServeDaemon<'a> {
     fn start(cluster: &'a KubeCluster, port: u16, token: &str) -> Self {
         let lab = &cluster.0;
         let log = lab.home().join(format!("{port}.log"));
-        let mut command = lab.command(&["serve", "-c", &format!("{port}.yml")]);
+        let mut command = lab.command(&["serve", "--config", &format!("{port}.yml")]);
         // As on a machine of its own.
         command.env("XDG_STATE_HOME", lab.home().join(port.to_string()));
         command.stderr(File::create(&log).expect("a log"));
@@ -128,7 +128,7 @@ fn prepare(cluster: &KubeCluster) -> (String, Value) {
     cluster.all_available();
     // What others write is shown, and does nothing.
     let script = "<img src=x onerror=alert(1)>";
-    lab.succeed(&["heal", "pause", "node6", "-m", script]);
+    lab.succeed(&["heal", "pause", "node6", "--message", script]);
 
     let (alice, line_alice) = person(cluster, "alice", "operator");
     let (bob, line_bob) = person(cluster, "bob", "viewer");
@@ -137,9 +137,9 @@ fn prepare(cluster: &KubeCluster) -> (String, Value) {
     let settings = format!(
         "serve:\n  listen: 127.0.0.1:{PORT}\n  state: etcd\n  refresh: 2s\n  audit: {PORT}.jsonl\n  people:\n  \
          {line_alice}\n  {line_bob}\n  {carols}\n  schedules:\n  \
-         - {{name: greeting, run: [exec, node4, -a, 'echo <b>greeting</b>'], at: '* * * * *'}}\n  \
-         - {{name: slow, run: [exec, node4, -a, sleep 300], at: '0 0 1 1 *'}}\n  \
-         - {{name: backup, run: backup create, at: '* * * * *'}}\n"
+         - {{name: greeting, run: [exec, node4, -a, 'echo <b>greeting</b>'], cron: '* * * * *'}}\n  \
+         - {{name: slow, run: [exec, node4, -a, sleep 300], cron: '0 0 1 1 *'}}\n  \
+         - {{name: backup, run: backup create, cron: '* * * * *'}}\n"
     );
     lab.write(&format!("{PORT}.yml"), &settings);
     let tokens = json!({ "alice": alice, "bob": bob, "carol": carol, "nobody": "kops_none" });
@@ -190,7 +190,14 @@ fn people_and_programs_see_the_cluster_and_work_on_it() {
     let cluster = KubeCluster::with_one_plane("pages");
     let lab = &cluster.0;
     let (one, tokens) = daemon_for_people(&cluster, 2);
-    lab.succeed(&["heal", "pause", "--rule", "everything", "-m", "a test"]);
+    lab.succeed(&[
+        "heal",
+        "pause",
+        "--rule",
+        "everything",
+        "--message",
+        "a test",
+    ]);
     browse(&one, &tokens, "any time").says(0, &["first_paint_ms"]);
     let audit = fs::read_to_string(lab.home().join("8620.jsonl")).expect("an audit");
     assert!(

@@ -139,7 +139,7 @@ fn secrets_are_encrypted_and_rotated_and_an_older_snapshot_is_restored() {
     another_key_with_the_same_name_is_found(lab);
 
     // It has no files, so only the nodes can have its key.
-    lab.succeed(&["etcd", "snapshot"]);
+    lab.succeed(&["backup", "create", "--only=etcd"]);
     let sets = kopsrun::backup::list(&kopsrun::backup::SetDirectory::in_state(&lab.state()));
     let older = sets.expect("sets").sets.pop().expect("a set").manifest.set;
     while_readers_ask(lab, || {

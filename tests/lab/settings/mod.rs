@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use std::time::Instant;
 
 const HOSTS: [&str; 4] = ["node1", "node2", "node3", "node4"];
-pub const APPLY: [&str; 4] = ["apply", "--yes", "--soak=1s", "--without-backup"];
+pub const APPLY: [&str; 4] = ["apply", "--yes", "--soak=1s", "--skip-check=backup"];
 pub const MATCHES: &str = "the cluster matches the inventory";
 const API_SERVER: &str = "/etc/kubernetes/manifests/kube-apiserver.yaml";
 
@@ -141,7 +141,7 @@ fn an_edit_by_hand_is_kept_through_the_inventory(lab: &TestLab) {
         "upgrade",
         "--to",
         NEW,
-        "--without-backup",
+        "--skip-check=backup",
         "--yes",
         "--limit=node1",
     ])
@@ -166,7 +166,7 @@ fn a_locked_gate_stops_the_upgrade_before_any_drain(cluster: &KubeCluster) {
         "--to",
         NEW,
         "--yes",
-        "--without-backup",
+        "--skip-check=backup",
         "--soak=0",
         "--limit=node1",
     ];

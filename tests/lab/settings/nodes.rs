@@ -32,7 +32,7 @@ fn the_api_returns_without_the_controller(cluster: &KubeCluster) {
     let is_ready = || lab.attempt(&["kubectl", "get", "--raw", "/readyz"]).code == 0;
     for loses_power in [false, true] {
         declare(lab, &with_flags("apiServer", &["no-such-flag=1"]));
-        let mut controller = lab.start(&[&APPLY[..], &["--without-trial"]].concat());
+        let mut controller = lab.start(&[&APPLY[..], &["--skip-check=trial-start"]].concat());
         cluster.until("the manifest has the flag", has_flag);
         controller.kill().expect("SIGKILL");
         controller.wait().expect("it ends");
@@ -61,7 +61,7 @@ fn a_node_is_drained_for_fewer_pods(cluster: &KubeCluster) {
         "kubelet_configuration: {maxPods: 50}",
     );
     // It is the only worker node.
-    apply(lab, &["--allow-downtime"]).says(0, &["need a drain of node4", MATCHES]);
+    apply(lab, &["--skip-check=downtime"]).says(0, &["need a drain of node4", MATCHES]);
     let capacity = [
         "get",
         "node",
@@ -207,6 +207,6 @@ fn what_runs_counts_and_not_only_the_files(lab: &TestLab) {
         "kube-apiserver was started before /etc/kubernetes/policies/admission.yaml",
         MATCHES,
     ];
-    apply(lab, &["--without-trial"]).says(0, &differences);
+    apply(lab, &["--skip-check=trial-start"]).says(0, &differences);
     assert_in_line(lab);
 }

@@ -16,7 +16,7 @@ const PLANE: [&str; 1] = ["node1"];
 const NODES: [&str; 3] = ["node1", "node2", "node3"];
 const AS_OPS: &str = "ansible_user: ops\nansible_become: true\n";
 const UNLOCK: &str = "dnf versionlock delete kubeadm kubelet kubectl";
-const QUICKLY: &str = "--yes --soak=0 --without-backup";
+const QUICKLY: &str = "--yes --soak=0 --skip-check=backup";
 
 /// Runs these words, which must succeed.
 #[track_caller]
@@ -101,7 +101,7 @@ fn cluster_lives_on_rpm(system: &str) {
         "node2",
         "dnf -q --setopt='disable_excludes=all,*' versionlock add kubeadm kubelet kubectl",
     );
-    lab.kopsrun(&["upgrade", "--to", NEW, "--plan", "--without-backup"])
+    lab.kopsrun(&["upgrade", "--to", NEW, "--plan", "--skip-check=backup"])
         .says(5, &["node2: dnf's versionlock", UNLOCK]);
     lab.sh("node2", UNLOCK);
     locked_feature_gate_stops_the_upgrade(&lab, "node2");

@@ -102,7 +102,7 @@ fn upgrade_waits_for_dpkg_before_the_drain(lab: &TestLab) {
     });
 }
 
-/// As docs/upgrades.md has it.
+/// As docs/upgrades-reference.md has it.
 fn containerd_2_comes_as_a_patch(lab: &TestLab) {
     lab.run(&["fetch-kubernetes"]);
     let programs = lab
@@ -120,7 +120,7 @@ fn containerd_2_comes_as_a_patch(lab: &TestLab) {
     assert!(runtime().starts_with("containerd://1."));
     run(
         lab,
-        &format!("patch --packages containerd --reboot always --limit node3 {QUICKLY}"),
+        &format!("patch --package containerd --reboot always --limit node3 {QUICKLY}"),
     );
     assert!(runtime().starts_with("containerd://2."), "{}", runtime());
 }

@@ -11,7 +11,7 @@ use std::process::Child;
 use std::thread::sleep;
 use std::time::Duration;
 
-const PATCH: &str = "patch --yes --soak=0 --reboot=always --without-backup --limit=node4,node5";
+const PATCH: &str = "patch --yes --soak=0 --reboot=always --skip-check=backup --limit=node4,node5";
 
 /// It takes the place of the built-in rule, and gives up sooner.
 const IMPATIENT_RULE: &str = "
@@ -99,11 +99,11 @@ fn a_volume_that_rebuilds_holds_the_next_node() {
 
     write_volume(&cluster, Some("node5"), 0);
     run(lab, "remove-node node4 --yes").says(5, &["last copy of shop/db", "--abandon-volumes"]);
-    run(lab, "node drain node4 --plan").says(0, &["UNAVAILABLE: shop/db: 1 of 2 copies"]);
+    run(lab, "node drain node4 --plan").says(0, &["DOWNTIME: shop/db: 1 of 2 copies"]);
     write_volume(&cluster, None, 0);
     run(lab, "remove-node node4 --plan").says(0, &["shop/db: 2 copies, 1 without node4"]);
 
-    let first = format!("{PATCH} --packages=tool");
+    let first = format!("{PATCH} --package=tool");
     let mut patch = lab.start(&first.split(' ').collect::<Vec<_>>());
     fail_during_drain(&cluster, "node4");
     for percent in (10..=100).step_by(10) {
@@ -121,7 +121,7 @@ fn a_volume_that_rebuilds_holds_the_next_node() {
     assert!(patch.wait().expect("it ends").success());
 
     lab.write("group_vars/all.yml", IMPATIENT_RULE);
-    let second = format!("{PATCH} --packages=held");
+    let second = format!("{PATCH} --package=held");
     let mut patch = lab.start(&second.split(' ').collect::<Vec<_>>());
     fail_during_drain(&cluster, "node4");
     assert_eq!(patch.wait().expect("it ends").code(), Some(2));
@@ -202,7 +202,7 @@ fn a_second_try_waits_for_the_last_rebuild(cluster: &KubeCluster) {
         concat!("kernel=false\n", include_str!("../patch/updates.sh")),
     );
     let line =
-        "patch --yes --soak=0 --reboot=always --without-backup --limit=node5 --packages=tool";
+        "patch --yes --soak=0 --reboot=always --skip-check=backup --limit=node5 --package=tool";
     let mut patch = lab.start(&line.split(' ').collect::<Vec<_>>());
     fail_during_drain(cluster, "node5");
     assert_eq!(patch.wait().expect("it ends").code(), Some(2));
@@ -217,7 +217,7 @@ fn apply_keeps_the_node_of_the_last_copy(cluster: &KubeCluster) {
     let lab = &cluster.0;
     lab.declare(&["node1"], &["node6"]);
 
-    run(lab, "apply --prune --max-prune=2 --yes --without-backup")
+    run(lab, "apply --prune --max-prune=2 --yes --skip-check=backup")
         .says(2, &["default/pvc-1 has 1 of 2 copies"]);
     let left = cluster.kubectl(&["get", "nodes", "-o=jsonpath={.items[*].metadata.name}"]);
     assert_eq!(left, "node1 node5 node6");

@@ -1,6 +1,7 @@
 //! "Done" means that the applications run: faults that sleep, volumes, wrong inventories, old records, expired certificates.
 //! Needs root and the lab.
 
+mod access;
 pub mod copies;
 
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
@@ -167,7 +168,9 @@ fn a_fault_that_sleeps_stops_the_upgrade_at_the_first_node() {
     let upgrade = |limit: u32| {
         run(
             lab,
-            &format!("upgrade --to {NEW} --yes --soak 0 --without-backup --ready-timeout {limit}"),
+            &format!(
+                "upgrade --to {NEW} --yes --soak 0 --skip-check=backup --ready-timeout {limit}"
+            ),
         )
     };
 
@@ -199,7 +202,7 @@ fn a_fault_that_sleeps_stops_the_upgrade_at_the_first_node() {
     );
     upgrade(40).says(2, &["kube-scheduler would not start", "/missing.yaml"]);
     assert_eq!(cluster.kubelets(), [OLD; 4].join(" "));
-    let options = "--yes --soak 0 --without-backup --ready-timeout 40 --without-trial";
+    let options = "--yes --soak 0 --skip-check=backup --ready-timeout 40s --skip-check=trial-start";
     run(lab, &format!("upgrade --to {NEW} {options}")).says(3, &["kube-scheduler"]);
     assert_eq!(cluster.kubelets(), [NEW, OLD, OLD, OLD].join(" "));
     run(lab, "doctor").says(2, &["no kube-scheduler is at work"]);
@@ -241,6 +244,9 @@ fn a_machine_leaves_only_as_the_live_cluster_allows() {
     let cluster = KubeCluster::with_one_plane("leaving");
     let lab = &cluster.0;
     cluster.serve_web();
+    run_case!(access::services_are_reached(&cluster));
+    run(lab, "node cordon node4 --dry-run").says(0, &["node4 would be cordoned"]);
+    assert!(!cluster.cordoned("node4"));
     run_case!(swapped_addresses_are_refused(lab));
     run_case!(a_disabled_unit_forbids_the_reboot(lab));
     run_case!(an_old_record_does_not_keep_a_node(&cluster));
@@ -282,7 +288,7 @@ fn a_machine_leaves_only_as_the_live_cluster_allows() {
 
     lab.run(&["kill", "node6"]);
     falls_silent(&cluster, "node6");
-    run(lab, "remove-node node6 --yes --fenced").says(0, &["wipe the old machine of node6"]);
+    run(lab, "remove-node node6 --yes --fenced node6").says(0, &["wipe the old machine of node6"]);
     let text = fs::read_to_string(lab.inventory()).expect("an inventory");
     fs::write(
         lab.inventory(),
@@ -342,8 +348,13 @@ fn data_of_drained_pods_need_consent(cluster: &KubeCluster) {
         "jsonpath={.items[0].spec.nodeName}",
     ]);
     lab.sh(&node, "touch /srv/notes/one");
-    run(lab, &format!("node drain {node} --yes"))
-        .says(0, &["DATA STAY BEHIND", "hostPath /srv/notes"]);
+    run(lab, &format!("node drain {node} --yes")).says(
+        0,
+        &[
+            "LOST: on another node, pods start without",
+            "hostPath /srv/notes",
+        ],
+    );
     run(lab, &format!("remove-node {node} --yes"))
         .says(5, &["hostPath /srv/notes", "--abandon-volumes"]);
     cluster.kubectl(&["scale", "deployment/wanderer", "--replicas=0"]);
@@ -383,7 +394,7 @@ fn a_node_stays_until_its_pods_run_elsewhere(cluster: &KubeCluster) {
     ));
     wait_for_replicas(cluster, "deployment/wanderer", "1");
     cluster.kubectl(&["uncordon", "node4"]);
-    run(lab, "remove-node node6 --yes --drain-timeout 60").says(
+    run(lab, "remove-node node6 --yes --drain-timeout 60s").says(
         2,
         &[
             "node6 is not removed",

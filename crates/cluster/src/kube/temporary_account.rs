@@ -150,7 +150,8 @@ impl KubeClient {
         Ok(WrittenBy::new(list.items))
     }
 
-    /// Returns the address and port of each ready pod of the Service.
+    /// Returns the address and port of each ready pod of the Service, for its port with the name
+    /// `port`. The only port of a Service may have the empty name.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
@@ -158,20 +159,24 @@ impl KubeClient {
         &self,
         namespace: &str,
         service: &str,
+        port: &str,
     ) -> Result<Vec<(String, u16)>, KubeError> {
         let api: Api<Endpoints> = Api::namespaced(self.client.clone(), namespace);
         let what = format!("read the endpoints of {namespace}/{service}");
         let endpoints = self.call(&what, || api.get_opt(service)).await?;
-        Ok(endpoints.map(list_ready_addresses).unwrap_or_default())
+        Ok(endpoints
+            .map(|endpoints| list_ready_addresses(endpoints, port))
+            .unwrap_or_default())
     }
 }
 
-/// Returns each ready address, with the first port of its subset.
-fn list_ready_addresses(endpoints: Endpoints) -> Vec<(String, u16)> {
+/// Returns each ready address, with the number that the port `name` has there.
+fn list_ready_addresses(endpoints: Endpoints, name: &str) -> Vec<(String, u16)> {
     let mut ready = Vec::new();
     for subset in endpoints.subsets.unwrap_or_default() {
-        let first = subset.ports.iter().flatten().next();
-        if let Some(port) = first.and_then(|first| u16::try_from(first.port).ok()) {
+        let mut ports = subset.ports.iter().flatten();
+        let named = ports.find(|port| port.name.as_deref().unwrap_or_default() == name);
+        if let Some(port) = named.and_then(|named| u16::try_from(named.port).ok()) {
             let addresses = subset.addresses.unwrap_or_default();
             ready.extend(addresses.into_iter().map(|address| (address.ip, port)));
         }
@@ -188,10 +193,11 @@ mod tests {
         let endpoints = serde_json::json!({ "metadata": {}, "subsets": [{
             "addresses": [{ "ip": "10.1.0.1" }, { "ip": "10.1.0.2" }],
             "notReadyAddresses": [{ "ip": "10.1.0.3" }],
-            "ports": [{ "port": 8443 }],
+            "ports": [{ "name": "metrics", "port": 9090 }, { "name": "web", "port": 8443 }],
         }] });
 
-        let ready = list_ready_addresses(serde_json::from_value(endpoints).expect("endpoints"));
+        let ready =
+            list_ready_addresses(serde_json::from_value(endpoints).expect("endpoints"), "web");
 
         let expected = ["10.1.0.1", "10.1.0.2"].map(|ip| (ip.to_owned(), 8443_u16));
         assert_eq!(ready, expected);

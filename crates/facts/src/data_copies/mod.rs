@@ -255,7 +255,7 @@ impl ApplicationData {
         let nodes: BTreeSet<&str> = nodes.iter().copied().collect();
         self.describe_sets(|set| {
             let (left, case) = set.find_worst_outage(&nodes)?;
-            let warning = if left.count == 0 { "UNAVAILABLE: " } else { "" };
+            let warning = if left.count == 0 { "DOWNTIME: " } else { "" };
             Some((warning, format!("{left} {case}")))
         })
     }

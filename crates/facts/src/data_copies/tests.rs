@@ -128,7 +128,7 @@ fn a_copy_on_a_dead_node_does_not_count() {
     assert!(data.list_rebuilt_from("c").is_empty());
     assert_eq!(
         data.describe_outages(&["a", "c"])[0],
-        "UNAVAILABLE: shop/data: 1 of 3 copies, 0 while a is down"
+        "DOWNTIME: shop/data: 1 of 3 copies, 0 while a is down"
     );
 }
 
@@ -265,7 +265,7 @@ fn a_member_of_another_role_is_no_survivor() {
         assert!(data.list_last_copies(&make_disks("b")).is_empty());
         assert_eq!(
             data.describe_outages(&["a", "b"])[0],
-            format!("UNAVAILABLE: default/db: 3 members, no {role} while a is down")
+            format!("DOWNTIME: default/db: 3 members, no {role} while a is down")
         );
     }
 }

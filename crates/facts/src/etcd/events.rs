@@ -9,6 +9,7 @@ use crate::etcd::{connect_hosts, status};
 use futures::future::{LocalBoxFuture, join_all};
 use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstance, EtcdInstances};
 use kopsrun_cluster::{EtcdCluster, RemoteHost};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::{OperationError, OperationStep, PlanPart, SharedStep, StepCheck};
 
@@ -95,7 +96,7 @@ fn label_sentence(sentence: &str) -> String {
 /// those for the main etcd. Clears the failure tolerance: a plan shows only that of the main etcd.
 pub fn label_part(mut part: PlanPart) -> PlanPart {
     for note in &mut part.notes {
-        *note = format!("{NAME}: {note}");
+        *note = PlanImpact::name_subject(NAME, note);
     }
     for step in &mut part.planned {
         step.id = label_step_id(&step.id);

@@ -152,7 +152,7 @@ pub fn check_inventory_groups(
     ))
     .hint(suggest_command(
         "add it to that group, and to 'etcd' if it is an etcd member; to generate both groups",
-        "kopsrun init --from kubeadm",
+        "kopsrun init --installer kubeadm",
     )))
 }
 

@@ -118,7 +118,7 @@ pub(super) fn import(from: &FlatTree) -> ImportedSettings {
     ];
     if !from.flag("CHECKER_ENABLED", true) {
         notes.push(
-            "the checker was paused (CHECKER_ENABLED=false); to pause healing: kopsrun heal pause -m WHY"
+            "the checker was paused (CHECKER_ENABLED=false); to pause healing: kopsrun heal pause --message WHY"
                 .to_owned(),
         );
     }

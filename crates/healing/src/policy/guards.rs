@@ -1,5 +1,5 @@
 //! The conditions that must hold before a remediation starts. Each guard has an ID that appears in
-//! `heal explain`, events and metrics.
+//! `heal status`, events and metrics.
 
 use super::diagnosis::Diagnosis;
 use super::evaluate::PolicyInput;

@@ -378,7 +378,7 @@ impl Remediator {
             "replace-node",
             host(sick_node)?,
             "--yes",
-            "--despite-others",
+            "--skip-check=other-operators",
         ];
         let hours = sick_node.rule.backup_age.as_hours().max(1);
         let age = format!("--backup-age={hours}h");

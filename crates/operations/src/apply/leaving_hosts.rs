@@ -221,7 +221,8 @@ fn advise_listing(name: &str, why: &str) -> OperationError {
         .hint(
             suggest_command("if its machine is powered off", "kopsrun remove-node")
                 .value(&name)
-                .words("--fenced"),
+                .words("--fenced")
+                .value(&name),
         )
 }
 

@@ -221,7 +221,9 @@ impl Operation for ApplyOptions {
                 version,
             }) => OperationPlan::new(
                 format!("Create a cluster of {nodes} with Kubernetes v{version}"),
-                machines.plan_part(create::SeedSteps::default())?,
+                machines
+                    .plan_part(create::SeedSteps::default())?
+                    .with_time(10),
             ),
             ApplyFindings::Reconcile(reconciliation) => reconciliation.build_plan(),
         })
@@ -250,7 +252,7 @@ impl Operation for ApplyOptions {
         let done = OperationReport::done(format!("the cluster runs v{version} on {nodes}"))
             .hint(suggest_command(
                 "get access to it",
-                "kopsrun access kubeconfig --to FILE",
+                "kopsrun access kubeconfig --output-file FILE",
             ))
             .hint(suggest_command(
                 "take the first backup",

@@ -11,6 +11,7 @@ use kopsrun_facts::connections::RunConnections;
 use kopsrun_journal::RunEnd;
 use kopsrun_state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, StateReader, collect_all};
 use kopsrun_step_engine::OperationError;
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use std::sync::OnceLock;
 
@@ -160,7 +161,7 @@ impl ApplyContext {
                     // The upgrade's preview lists nodes that will have left by then.
                     let is_void = |note: &str| self.options.prune.is_some() && note.starts_with("not upgraded:");
                     let relevant = previewed.iter().filter(|note| !is_void(note));
-                    notes.extend(relevant.map(|note| format!("{title}: {note}")));
+                    notes.extend(relevant.map(|note| PlanImpact::name_subject(&title, note)));
                 }
                 Err(why) if follows_join || follows_control_plane || follows_settings && why.message.contains(EDITS_IN_THE_WAY) || index > 0 && facts.is_unsettled() => notes.push(format!(
                     "{title}: not possible yet, and checked again after the steps before it: {why}"

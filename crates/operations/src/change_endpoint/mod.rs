@@ -15,6 +15,7 @@ use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::spec::{ApiEndpoint, ClusterSpec};
 use kopsrun_facts::urls::url_host;
 use kopsrun_state::{ClusterState, PlanResult};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::{OperationPlan, PlanPart, RunContext, StepsEnd, groups};
@@ -140,7 +141,10 @@ impl Operation for EndpointOptions {
         .followed_by(nodes::plan_nodes(context))
         .followed_by(PlanPart::from_steps(
             after.map(|step| step.bind_context(context)),
-        ));
+        ))
+        .with_notes([PlanImpact::Restart
+            .describe("the kubelet and kube-proxy of each node, one node at a time")])
+        .with_time(5);
         Ok(OperationPlan::new(
             format!("Move the API endpoint to {}", format_address(&context.new)),
             part,

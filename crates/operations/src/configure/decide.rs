@@ -316,7 +316,7 @@ impl ConfigureContext {
     }
 
     fn describe_api_pause(&self) -> Option<String> {
-        let note = "there is only one control-plane node, so the API may pause while it restarts";
+        let note = "DOWNTIME: the API may pause while the only control-plane node restarts";
         let is_alone = self.spec.control_plane_hosts.len() == 1;
         (is_alone && self.drift.restarts_control_plane()).then(|| note.to_owned())
     }

@@ -19,6 +19,7 @@ use kopsrun_facts::configuration::update::ComponentUpdate;
 use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::spec::ClusterSpec;
 use kopsrun_state::{ClusterState, PlanResult};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
@@ -28,6 +29,7 @@ use kopsrun_steps::rolling::{self, RollingOptions, RollingTarget, steps};
 use kopsrun_steps::settings_drift::{NodeSettings, SettingsDrift};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The name of the command in run records.
@@ -89,6 +91,23 @@ impl ConfigureOptions {
 }
 
 impl ConfigureFindings {
+    fn describe_impacts(&self) -> Vec<String> {
+        let nodes = self.context.drift.nodes.iter();
+        let updates = nodes.flat_map(|node| &node.updates);
+        let restarting = updates.filter(|update| update.restarts);
+        let programs: BTreeSet<_> = restarting.map(|update| update.kind.program()).collect();
+
+        let mut notes = Vec::new();
+        notes.extend(rolling::describe_drains(&self.kubelet_waves));
+        if !programs.is_empty() {
+            notes.push(PlanImpact::Restart.describe(list_some(programs)));
+        }
+        // A restart is faster than an upgrade or a reboot.
+        let waves = self.control_plane.len() + self.kubelet_waves.len();
+        notes.push(PlanImpact::estimate_time(waves.max(1)));
+        notes
+    }
+
     fn plan_waves(&self, group: ComponentGroup, waves: Vec<Vec<RollingTarget>>) -> PlanPart {
         let ConfigureContext {
             cx, options, drift, ..
@@ -187,6 +206,7 @@ impl Operation for ConfigureOptions {
         }
 
         let part = PlanPart::from_notes(facts.notes.clone())
+            .with_notes(facts.describe_impacts())
             .followed_by(facts.trial.clone())
             .followed_by(PlanPart::concat(&parts))
             .ends_with(proxy::step(&facts.context))

@@ -186,7 +186,7 @@ fn find_updates(
     })
 }
 
-/// Refuses a name in `--packages` that no host has.
+/// Refuses a name in `--package` that no host has.
 fn require_installed(names: &[String], systems: &[&SystemState]) -> Result<(), OperationError> {
     let is_missing = |name: &&String| !systems.iter().any(|system| system.has.contains(name));
     match names.iter().find(is_missing) {
@@ -338,7 +338,7 @@ impl ClusterPatch<'_> {
             notes.push(format!("the backup {set} is recent and verified"));
         }
         if etcd?.voters().total == 1 || groups::control_plane_hosts(self.site).len() == 1 {
-            notes.push("the cluster has only one control-plane node or etcd member: the API is down while it reboots".to_owned());
+            notes.push("DOWNTIME: the API is down while the only control-plane node or etcd member reboots".to_owned());
         }
         Ok(notes)
     }

@@ -13,6 +13,7 @@ use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::system_packages::UpdateSelection;
 use kopsrun_safe_types::foreign::JoinName;
 use kopsrun_state::{ClusterState, PlanResult};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use kopsrun_step_engine::wording::{count_of, list_some};
 use kopsrun_step_engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
@@ -74,6 +75,25 @@ impl PatchFindings {
     }
 }
 
+impl PatchOptions {
+    fn describe_impacts(&self, waves: &[Vec<RollingTarget>]) -> Vec<String> {
+        let hosts = list_some(waves.iter().flatten().map(|target| &target.name));
+        let reboots = match self.reboot {
+            RebootPolicy::IfNeeded => {
+                PlanImpact::Reboot.describe(format!("{hosts}, if an update needs it"))
+            }
+            RebootPolicy::Always => PlanImpact::Reboot.describe(hosts),
+            RebootPolicy::Never => {
+                PlanImpact::Restart.describe(format!("the updated services on {hosts}"))
+            }
+        };
+
+        let mut notes = vec![reboots, self.rolling.estimate_time(waves.len())];
+        notes.extend(rolling::describe_drains(waves));
+        notes
+    }
+}
+
 impl Operation for PatchOptions {
     type Facts = PatchFindings;
 
@@ -120,7 +140,7 @@ impl Operation for PatchOptions {
             all.push(steps::wave::step(&facts.rollout, wave, title, what));
         }
         let mut notes = facts.notes.clone();
-        notes.extend(self.rolling.estimate_time(facts.waves.len()));
+        notes.extend(self.describe_impacts(&facts.waves));
         Ok(OperationPlan::new(
             format!("Patch {}", count_of(facts.count_hosts(), "node")),
             PlanPart::new(notes, all),

@@ -71,7 +71,7 @@ impl SystemChange {
         let names: BTreeSet<&str> = kept.map(String::as_str).collect();
         (!names.is_empty()).then(|| {
             format!(
-                "held back: {} (to include one, name it in --packages; for Kubernetes use kopsrun upgrade)",
+                "held back: {} (to include one, name it in --package; for Kubernetes use kopsrun upgrade)",
                 names.into_iter().collect::<Vec<_>>().join(" ")
             )
         })

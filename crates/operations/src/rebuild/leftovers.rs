@@ -46,7 +46,7 @@ pub(super) fn require_no_old_data(
     ))
     .hint(suggest_command(
         "to keep that data, install the control plane on it with your own tool; to get the old keys",
-        "kopsrun backup fetch SET --to DIR",
+        "kopsrun backup fetch SET --output-dir DIR",
     ))
     .hint(format!(
         "to go back to the backup set, rename {path} to member.old there, then run this command again"

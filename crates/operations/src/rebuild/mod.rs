@@ -184,7 +184,9 @@ impl Operation for RebuildOptions {
         };
         Ok(OperationPlan::new(
             format!("Rebuild the {what} from {}", self.set),
-            PlanPart::from_notes(facts.notes.clone()).followed_by(creation),
+            PlanPart::from_notes(facts.notes.clone())
+                .followed_by(creation)
+                .with_time(10),
         ))
     }
 
@@ -369,7 +371,7 @@ fn describe_loss(
     let hosts = spec.hosts();
     if manifest.list_hosts().any(|host| !hosts.contains(host)) {
         notes.push(
-            "the nodes that were removed from the inventory will be deleted, with their labels and unmanaged pods"
+            "LOST: the nodes that were removed from the inventory will be deleted, with their labels and unmanaged pods"
                 .to_owned(),
         );
     }

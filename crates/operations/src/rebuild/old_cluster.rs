@@ -81,7 +81,7 @@ pub(super) fn require_silence(
     .hint("to replace it, power its machines off first")
     .hint(suggest_command(
         "for a test, use --isolated on machines that can't reach it, or a lab",
-        "kopsrun backup drill --full",
+        "kopsrun backup drill --depth cluster",
     ))
     .hint(suggest_command(
         "to repair it instead, with its own inventory",

@@ -289,7 +289,7 @@ pub(super) fn describe_omissions(
         let pod = relative_path(&file.path, MANIFESTS).and_then(|name| name.strip_suffix(".yaml"));
         if pod.is_some_and(|pod| !usual.contains(&pod.trim_start_matches('/'))) {
             notes.push(format!(
-                "the static pod {} is not restored; to get its manifest: kopsrun backup fetch {} --to DIR",
+                "the static pod {} is not restored; to get its manifest: kopsrun backup fetch {} --output-dir DIR",
                 file.path, manifest.set
             ));
         }

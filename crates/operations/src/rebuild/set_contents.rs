@@ -147,7 +147,7 @@ fn refuse_layout(set: &BackupSet, why: &str) -> OperationError {
     .hint(
         suggest_command("get the old CAs and keys", "kopsrun backup fetch")
             .value(&name)
-            .words("--to DIR"),
+            .words("--output-dir DIR"),
     )
     .hint("set the machines up with the tool that made the cluster, and with these keys")
     .hint(suggest_command("then bring the data back", "kopsrun restore etcd").value(&name))

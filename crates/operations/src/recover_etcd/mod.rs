@@ -111,7 +111,7 @@ impl Operation for RecoverEtcdOptions {
         let host = &rescue.survivor.host.name;
         Ok(OperationPlan::new(
             format!("Recover etcd from the data on {host}"),
-            PlanPart::new(notes.clone(), vec![rescue.step()]),
+            PlanPart::new(notes.clone(), vec![rescue.step()]).with_time(2),
         ))
     }
 

@@ -21,6 +21,7 @@ use kopsrun_facts::workloads::WorkloadSet;
 use kopsrun_facts::{addresses, controllers, node};
 use kopsrun_journal::{EventSink, NullSink, RunEnd, RunEvent, RunState};
 use kopsrun_state::{ClusterState, StateReader};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
 use kopsrun_step_engine::intents::read_intent;
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
@@ -334,9 +335,12 @@ fn show_assessment(cx: &RunContext, plan: &RecoveryPlan) -> std::io::Result<()> 
     } else {
         format!("To do: {}", actions.join(", then "))
     };
+    let mut notes = plan.notes.clone();
+    PlanImpact::sort_notes(&mut notes);
     cx.emit_synced(RunEvent::Plan {
         title,
-        notes: plan.notes.clone(),
+        notes,
+        details: Vec::new(),
         steps: Vec::new(),
     })
 }

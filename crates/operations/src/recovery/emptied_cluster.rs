@@ -70,7 +70,7 @@ impl DisasterFacts<'_> {
         if let Some(newest) = sets.last().filter(|newest| newest.taken > set.taken) {
             let name = &newest.name;
             notes.push(format!(
-                "backup set {name} is newer, but not verified; to use it: kopsrun restore etcd {name} --rollback --unverified"
+                "backup set {name} is newer, but not verified; to use it: kopsrun restore etcd {name} --rollback --skip-check=verification"
             ));
         }
         Ok(RecoveryAction::RestoreOverEmptied(set.name.clone()))
@@ -85,7 +85,7 @@ impl DisasterFacts<'_> {
         if let Some(set) = self.state.all_sets()?.list_sets_of(self.known).last() {
             let purpose = "see the plan for the newest backup set";
             let restore = suggest_command(purpose, "kopsrun restore etcd").value(&set.name);
-            why = why.hint(restore.words("--rollback --unverified --plan"));
+            why = why.hint(restore.words("--rollback --skip-check=verification --plan"));
         }
 
         Ok(why
@@ -111,5 +111,5 @@ impl DisasterFacts<'_> {
 
 fn advise_keeping() -> OperatorHint {
     let purpose = "only if you want to keep the running cluster instead of the old one";
-    suggest_command(purpose, "kopsrun backup create").words("--other-cluster")
+    suggest_command(purpose, "kopsrun backup create").words("--skip-check=cluster-identity")
 }

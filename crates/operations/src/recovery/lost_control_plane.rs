@@ -144,10 +144,12 @@ pub(super) fn describe_unused_options(options: &ReplaceOptions) -> Option<String
         options.discard_data.then_some("--discard-data"),
         options.fenced.then_some("--fenced"),
         options.abandon_volumes.then_some("--abandon-volumes"),
-        options.despite_others.then_some("--despite-others"),
+        options
+            .despite_others
+            .then_some("--skip-check=other-operators"),
         drain.emptydir.then_some("--delete-emptydir-data"),
         drain.unmanaged.then_some("--force"),
-        drain.allow_downtime.then_some("--allow-downtime"),
+        drain.allow_downtime.then_some("--skip-check=downtime"),
         drain.grace.and(Some("--grace-period")),
         (drain.timeout != usual.timeout).then_some("--drain-timeout"),
         (drain.selector != usual.selector).then_some("--pod-selector"),
@@ -528,7 +530,7 @@ fn advise_installation(hosts: &str, sets: &[&ListedSet]) -> Vec<OperatorHint> {
         };
         let fetch = suggest_command("get the old CAs, keys and settings", "kopsrun backup fetch");
         hints.push(version.into());
-        hints.push(fetch.value(name).words("--to DIR"));
+        hints.push(fetch.value(name).words("--output-dir DIR"));
     }
 
     hints.push(

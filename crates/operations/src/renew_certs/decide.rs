@@ -35,10 +35,12 @@ pub(super) fn decide(
     PlanChecks::default().and(&health).and(&faults).finish()?;
     let health = health?;
 
+    let summary = facts::summarize_targets(&plan.targets).into_iter();
     let mut findings = RenewFindings {
         context: None,
         unrenewed: describe_unrenewed(options, &plan),
-        notes: [plan.notes, health.notes()].concat(),
+        notes: summary.chain(plan.notes).chain(health.notes()).collect(),
+        details: facts::describe_targets(&plan.targets),
         is_incomplete: plan.is_incomplete,
     };
     if plan.targets.is_empty() {

@@ -288,7 +288,6 @@ pub(super) fn plan(
     }
 
     let targets = build_targets(groups, authorities, intent, now)?;
-    notes.splice(0..0, describe_targets(&targets));
     Ok(RenewPlan {
         targets,
         notes,
@@ -400,7 +399,7 @@ fn end(
     Ok(wanted.map_or(last, |wanted| wanted.min(last)))
 }
 
-fn describe_targets(targets: &[RenewTarget]) -> Vec<String> {
+pub(super) fn describe_targets(targets: &[RenewTarget]) -> Vec<String> {
     let line = |target: &RenewTarget| {
         let realm = match target.authority.certificate_use() {
             CertificateUse::Etcd => "etcd",
@@ -428,6 +427,18 @@ fn describe_targets(targets: &[RenewTarget]) -> Vec<String> {
         }
     };
     targets.iter().map(line).collect()
+}
+
+/// Returns one note about all targets, or `None` if there are none.
+pub(super) fn summarize_targets(targets: &[RenewTarget]) -> Option<String> {
+    let before = targets.iter().map(|target| target.issued.not_after).min()?;
+    let after = targets.iter().map(|target| target.not_after).min()?;
+    Some(format!(
+        "{} (-v lists them): the first expires {}, after renewal {}",
+        kopsrun_step_engine::wording::count_of(targets.len(), "certificate"),
+        before.strftime("%F"),
+        after.strftime("%F")
+    ))
 }
 
 #[cfg(test)]

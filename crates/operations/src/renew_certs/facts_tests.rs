@@ -199,7 +199,10 @@ fn copies_of_a_certificate_are_one() {
     assert_eq!(target.places.len(), 2);
     // The new certificate has the lifetime of the newest copy.
     assert_eq!(target.not_after.strftime("%F").to_string(), "2029-11-20");
-    assert!(found.notes[0].starts_with("etcd: 'CN=leaf' (/etc/ssl/etcd/ssl/leaf.pem in 2 files)"));
+    assert!(
+        describe_targets(&found.targets)[0]
+            .starts_with("etcd: 'CN=leaf' (/etc/ssl/etcd/ssl/leaf.pem in 2 files)")
+    );
 }
 
 #[test]

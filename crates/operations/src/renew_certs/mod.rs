@@ -22,6 +22,7 @@ pub use facts::{CertificateUse, RenewOptions};
 
 use crate::Operation;
 use kopsrun_state::{ClusterState, PlanResult, StateReader};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use kopsrun_step_engine::{OperationError, OperationPlan, PlanPart, RunContext, StepsEnd};
@@ -37,6 +38,8 @@ pub(crate) struct RenewFindings {
     /// The context of the steps, or `None` if no certificate can or needs to be renewed.
     context: Option<Arc<renew_context::RenewContext>>,
     notes: Vec<String>,
+    /// One line for each certificate.
+    details: Vec<String>,
     /// The failure to report for due certificates that kopsrun cannot renew, with hints.
     unrenewed: Option<OperationError>,
     /// True if the notes name certificates that are not renewed.
@@ -79,14 +82,18 @@ impl Operation for RenewOptions {
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         let mut part = PlanPart::from_notes(facts.notes.clone());
+        part.details.clone_from(&facts.details);
         if let Some(renewal) = &facts.context {
+            let restarted = "the components that read a renewed file, one node at a time";
             let hosts = renewal.hosts.iter();
             part = part
                 .followed_by(PlanPart::from_steps(
                     hosts.map(|host| steps::renew_node::step(renewal, host)),
                 ))
                 .ends_with(Some(steps::verify::step(renewal)))
-                .with_intent(INTENT, None, &renewal.intent);
+                .with_intent(INTENT, None, &renewal.intent)
+                .with_notes([PlanImpact::Restart.describe(restarted)])
+                .with_time(renewal.hosts.len());
         }
         Ok(OperationPlan::new("Renew certificates", part))
     }
@@ -107,7 +114,7 @@ impl Operation for RenewOptions {
                     kopsrun_backup::find_certificates::BEFORE,
                     cx.run.id()
                 ))
-                .hint(suggest_command("back up the new certificates", "kopsrun backup certs"))
+                .hint(suggest_command("back up the new certificates", "kopsrun backup create --only certs"))
                 .hints(facts.is_incomplete.then(|| {
                     "some certificates were not renewed: the plan's notes name them".to_owned()
                 })),
@@ -179,6 +186,7 @@ mod tests {
         let facts = RenewFindings {
             context: Some(Arc::new(context)),
             notes: Vec::new(),
+            details: Vec::new(),
             unrenewed: None,
             is_incomplete: false,
         };

@@ -6,6 +6,7 @@ use kopsrun_facts::api_route::endpoint_change::LeavingControlPlane;
 use kopsrun_facts::{fence, node};
 use kopsrun_state::{ClusterHost, ClusterState, PlanChecks, PlanResult};
 use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::hint::OperatorHint;
 use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::hooks::HookFiles;
 use kopsrun_step_engine::{OperationError, RunContext};
@@ -310,10 +311,18 @@ fn refuse_without_machine(site: &ClusterSite, host: &str, why: OperationError) -
         hints: why.hints,
     };
 
-    let (first, fenced) = if fence::has_device(site, host) {
-        ("have it powered off", "")
+    let has_device = fence::has_device(site, host);
+    let first = if has_device {
+        "have it powered off"
     } else {
-        ("power it off", "--fenced")
+        "power it off"
+    };
+    let with_consent = |hint: OperatorHint| {
+        if has_device {
+            hint
+        } else {
+            hint.words("--fenced").value(host)
+        }
     };
     failure
         .hint(
@@ -325,23 +334,21 @@ fn refuse_without_machine(site: &ClusterSite, host: &str, why: OperationError) -
             .words("--accept-new-host-key")
             .value(&host),
         )
-        .hint(
+        .hint(with_consent(
             suggest_command(
                 format!("or {first}, and use another host"),
                 "kopsrun replace-node",
             )
             .value(host)
-            .words("--with NEWNODE")
-            .words(fenced),
-        )
-        .hint(
+            .words("--with NEWNODE"),
+        ))
+        .hint(with_consent(
             suggest_command(
                 format!("or {first}, and do without it"),
                 "kopsrun remove-node",
             )
-            .value(host)
-            .words(fenced),
-        )
+            .value(host),
+        ))
 }
 
 #[cfg(test)]

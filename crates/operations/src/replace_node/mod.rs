@@ -215,7 +215,9 @@ impl Operation for ReplaceOptions {
             };
             return Ok(OperationPlan::new(
                 title,
-                order_steps(&node, &member.plan_parts()).ends_with(remove_keys),
+                order_steps(&node, &member.plan_parts())
+                    .ends_with(remove_keys)
+                    .with_time(5),
             ));
         }
 
@@ -231,7 +233,7 @@ impl Operation for ReplaceOptions {
         if playbook_path::is_edited(&cx.site, &cx.run, "replace-node.yml")? {
             part.notes.push("your replace-node.yml doesn't run here: it is for etcd members; nodes use remove-node.yml and add-node.yml".to_owned());
         }
-        Ok(OperationPlan::new(title, part))
+        Ok(OperationPlan::new(title, part.with_time(3)))
     }
 
     async fn report(

@@ -240,7 +240,7 @@ fn refuse_unconfigured_kubelet(host: &str) -> OperationError {
     ))
     .hint(suggest_command(
         "copy /var/lib/kubelet and /etc/kubernetes/kubelet.conf to it from the backup set; to get them",
-        "kopsrun backup fetch SET --to DIR",
+        "kopsrun backup fetch SET --output-dir DIR",
     ))
 }
 

@@ -73,7 +73,7 @@ pub(super) fn decide(
     let all_hosts = member_host::all_hosts(&chosen.hosts, &control_plane_hosts);
     // Only a live cluster has better data to protect. Without one, a refusal would prolong the
     // outage, even where the set holds a survivor's own data.
-    let accepts_loss = options.overrides.unverified || !is_live;
+    let accepts_loss = options.overrides.lost_keys || !is_live;
     let (keys, key_notes) =
         steps::keys::find_additions(site, set, &all_hosts, accepts_loss, state)?;
     let members = member_host::all_hosts(&chosen.hosts, &[]);

@@ -101,6 +101,9 @@ pub struct RestoreOverrides {
     /// The hosts and members that are confirmed to be powered off.
     pub fenced: Vec<String>,
     pub unverified: bool,
+    /// Restore although some values of the set can't be decrypted any more.
+    #[serde(default)]
+    pub lost_keys: bool,
     pub other_cluster: bool,
     /// Restore although the cluster has quorum.
     #[serde(default)]

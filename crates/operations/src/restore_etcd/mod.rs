@@ -25,6 +25,7 @@ use kopsrun_cluster::ReleaseVersion;
 use kopsrun_facts::etcd::{member_host, status};
 use kopsrun_journal::LockHolder;
 use kopsrun_state::{ClusterState, PlanResult, StateReader};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::groups::{self, ETCD};
 use kopsrun_step_engine::hint::suggest_command;
@@ -93,13 +94,17 @@ impl Operation for RestoreEtcdOptions {
     }
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
-        let part = PlanPart::new(facts.notes.clone(), steps::steps(&facts.context))
+        let mut part = PlanPart::new(facts.notes.clone(), steps::steps(&facts.context))
+            .with_notes([PlanImpact::Restart
+                .describe("etcd, the control plane, and the kubelet of each node")])
+            .with_time(5)
             .with_intent(
                 steps::node_marks::INTENT,
                 None,
                 &facts.context.newest_objects,
             )
             .with_intent(INTENT, None, &facts.context.intent);
+        part.details = plan::describe_numbers(&facts.context.intent);
         Ok(OperationPlan::new(
             format!("Restore etcd from {}", self.set),
             part,
@@ -132,7 +137,7 @@ impl Operation for RestoreEtcdOptions {
             .hints(joins)
             .hints(self.overrides.fenced.iter().map(|host| kopsrun_steps::remove::advise_wiping(host)))
             .hint("restart everything that caches cluster state, such as operators and GitOps controllers")
-            .hint(suggest_command("when the cluster is healthy, delete the old data", "kopsrun restore commit"));
+            .hint(suggest_command("when the cluster is healthy, delete the old data", "kopsrun restore etcd --commit"));
         let undone = if facts.context.running {
             "the restored data stays in place"
         } else {

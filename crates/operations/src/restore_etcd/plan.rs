@@ -9,6 +9,7 @@ use kopsrun_facts::etcd::etcd_service::no_kubelet;
 use kopsrun_facts::etcd::member_host::RestoreMachine;
 use kopsrun_state::PlanChecks;
 use kopsrun_step_engine::OperationError;
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::hint::{suggest_command, suggest_options};
 use kopsrun_step_engine::wording::count_of;
 
@@ -229,7 +230,7 @@ fn check_cluster_identity(
             OperationError::new(format!("{} is from another cluster: {why}", facts.set)).hint(
                 suggest_options(
                     "to restore it anyway (existing certificates are not replaced)",
-                    "--other-cluster",
+                    "--skip-check=cluster-identity",
                 ),
             ),
         );
@@ -247,7 +248,10 @@ fn check_verification(
             facts.set
         ))
         .hint(suggest_command("verify it first", "kopsrun backup drill").value(&facts.set))
-        .hint(suggest_options("or accept the risk", "--unverified")));
+        .hint(suggest_options(
+            "or accept the risk",
+            "--skip-check=verification",
+        )));
     }
     Ok(())
 }
@@ -339,7 +343,7 @@ fn check_version(
         "{host} has etcd {version}, which can't start from data written by etcd {data_version}"
     ))
     .hint(format!("to install etcd {data_version} with the restore, unpack that release on the controller and add: --programs DIR"))
-    .hint(suggest_command(format!("for a static pod or Docker, set the image of etcd {data_version} and its flags by hand; the set has the old files"), "kopsrun backup fetch SET --to DIR"))
+    .hint(suggest_command(format!("for a static pod or Docker, set the image of etcd {data_version} and its flags by hand; the set has the old files"), "kopsrun backup fetch SET --output-dir DIR"))
     .hint(suggest_command("or choose a newer backup set", "kopsrun backup list")))
 }
 
@@ -386,29 +390,40 @@ fn notes(
 ) -> Vec<String> {
     let mut notes = Vec::new();
     if facts.emptied_revision.is_some() {
-        notes.push("REPLACED: the etcd that has started empty, with all that was written to it since. Don't go on if its old disk is only unmounted, or if you created this cluster again on purpose".to_owned());
+        notes.push("LOST: the etcd that has started empty, with all that was written to it since. Don't go on if its old disk is only unmounted, or if you created this cluster again on purpose".to_owned());
     } else if facts.quorum.is_some() {
-        notes.push("ROLLBACK of a working cluster: its API is down meanwhile, newer pods end, and the data in volumes is not set back".to_owned());
+        notes.push(PlanImpact::Downtime.describe(
+            "the API is down during the rollback; newer pods end, and the data in volumes is not set back",
+        ));
     }
 
-    notes.push(match intent.bump {
-        Some(bump) => format!("the revision is raised by {bump} and marked as compacted, so that watchers resync"),
-        None => format!(
-            "the etcd tools on the hosts are older than 3.5.13, so the revision is raised to {} by dummy writes \
-             before the control plane starts. Clients that connect earlier may see stale data",
-            intent.revision
-        ),
-    });
+    if intent.bump.is_none() {
+        notes.push("the etcd tools on the hosts are older than 3.5.13, so clients that connect before the control plane starts may see stale data".to_owned());
+    }
 
     let members = intent.members.len();
     notes.push(format!(
-        "the new cluster will have {}, a quorum of {} and the id {:x}",
+        "the new cluster will have {}, and a quorum of {}",
         count_of(members, "member"),
-        quorum(members),
-        intent.cluster_id()
+        quorum(members)
     ));
     notes.extend(describe_members(members, overrides));
     notes
+}
+
+/// Returns the revision and the id of the restored cluster, for the details of the plan.
+pub(super) fn describe_numbers(intent: &RestoreIntent) -> Vec<String> {
+    let revision = match intent.bump {
+        Some(bump) => format!(
+            "the revision is raised by {bump} and marked as compacted, so that watchers resync"
+        ),
+        None => format!(
+            "the revision is raised to {} by dummy writes",
+            intent.revision
+        ),
+    };
+    let id = format!("the new cluster will have the id {:x}", intent.cluster_id());
+    vec![revision, id]
 }
 
 /// Returns the notes that do not depend on the restored data, for a cluster of this many members.
@@ -426,7 +441,8 @@ pub(super) fn describe_members(members: usize, overrides: &RestoreOverrides) -> 
         ));
     }
     notes.push(
-        "existing data is moved aside and kept until you run kopsrun restore commit".to_owned(),
+        "existing data is moved aside and kept until you run kopsrun restore etcd --commit"
+            .to_owned(),
     );
     notes
 }

@@ -111,6 +111,7 @@ fn with_a_quorum_nothing_is_restored() {
         ..quorum
     });
     let all = RestoreOverrides {
+        lost_keys: true,
         rollback: false,
         unverified: true,
         other_cluster: true,
@@ -262,7 +263,7 @@ fn what_would_do_harm_is_refused() {
     refused(
         &with(|f| f.foreign = Some("its CA".to_owned())),
         &overrides,
-        &["another cluster: its CA", "--other-cluster"],
+        &["another cluster: its CA", "--skip-check=cluster-identity"],
     );
 
     let unreachable = with(|f| {
@@ -335,7 +336,7 @@ fn rke_and_kubekey_remove_data_before_they_look_at_the_snapshot() {
         &[
             "is not verified: etcd may fail to start from it",
             "backup drill cluster-1",
-            "--unverified",
+            "--skip-check=verification",
         ],
     );
 }

@@ -109,7 +109,7 @@ fn require_own_set<'a>(name: &str, state: &'a ClusterState) -> PlanResult<&'a Ba
             OperationError::new(format!("{name} is from another cluster: {why}")).hint(
                 suggest_options(
                     "to copy objects between clusters, use that cluster's inventory, and add",
-                    "--print",
+                    "--print-manifests",
                 ),
             )
         })?;
@@ -288,7 +288,7 @@ fn require_served(
     ))
     .hint(suggest_options(
         "to convert it by hand, get its YAML with",
-        "--print",
+        "--print-manifests",
     ))
     .hint(suggest_options("to restore the rest, add", "--skip").value(&key.resource)))
 }

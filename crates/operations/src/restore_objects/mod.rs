@@ -200,7 +200,7 @@ impl Operation for RestoreObjectsOptions {
         );
         Ok(OperationPlan::new(
             title,
-            PlanPart::new(restore.notes.clone(), steps::list_steps(restore)),
+            PlanPart::new(restore.notes.clone(), steps::list_steps(restore)).with_time(2),
         ))
     }
 

@@ -34,7 +34,7 @@ pub(super) fn list_notes(
     let losses = decisions
         .losses
         .iter()
-        .map(|loss| format!("DATA NOT RESTORED: {loss}"));
+        .map(|loss| format!("LOST: the data of a volume is not restored: {loss}"));
     let mut notes = [
         losses.collect(),
         advise_empty_volumes(decisions).into_iter().collect(),

@@ -147,7 +147,7 @@ pub(super) fn describe_rejection(object: &PlannedObject, why: &KubeError) -> Ope
     } else {
         suggest_options(
             "to edit it and create it by hand, get its YAML with",
-            "--print",
+            "--print-manifests",
         )
     };
     OperationError::new(format!("{:.600}", why.to_string()))

@@ -126,7 +126,7 @@ impl ObjectDecisions {
                     self.bound_claims.insert(key);
                 }
                 Err(why) if has_other || allows_empty && claim.live.is_none() => {
-                    self.warnings.push(format!("DATA LOST: the volume {name} {why}, so {key} starts with an empty one"));
+                    self.warnings.push(format!("LOST: the volume {name} {why}, so {key} starts with an empty one"));
                     remove_fields(&mut self.objects[index].manifest, "/spec", &["volumeName"]);
                 }
                 // The claim is still created: otherwise a StatefulSet or an operator would create

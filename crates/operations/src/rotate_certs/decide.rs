@@ -50,7 +50,7 @@ pub(super) fn decide(
     if drops_keys {
         notes.extend(dependents);
         let leaves = options.goal.name_keys().1;
-        notes.push(format!("every kubeconfig, certificate and token from the {leaves} keys stops working, also outside the cluster"));
+        notes.push(format!("LOST: every kubeconfig, certificate and token from the {leaves} keys stops working, also outside the cluster"));
     }
 
     Ok(RotateCertsFindings {
@@ -121,7 +121,7 @@ fn describe_downtime(rotation: &RotateContext) -> Option<&'static str> {
         Some("a CA has expired, so all hosts are changed first, and health is checked at the end")
     } else if groups::control_plane_hosts(site).len() == 1 || groups::etcd_hosts(site).len() == 1 {
         Some(
-            "there is only one control-plane node or etcd member, so the API pauses at each restart",
+            "DOWNTIME: the API pauses at each restart of the only control-plane node or etcd member",
         )
     } else {
         None

@@ -28,6 +28,7 @@ pub use kopsrun_facts::certs::rotation::KeyPurpose;
 use crate::Operation;
 use context::RotateContext;
 use kopsrun_state::{ClusterState, PlanResult};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use kopsrun_step_engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
@@ -125,10 +126,16 @@ impl Operation for RotateCertsOptions {
             RotationGoal::Extend => "Renew the CAs with the same keys",
         };
         let steps = plan::plan_steps(&facts.rotation, &facts.restarts, facts.is_commit_begun);
-        Ok(OperationPlan::new(
-            title,
-            PlanPart::from_notes(facts.notes.clone()).followed_by(steps),
-        ))
+        let restarted = "the components that read the changed keys, one host at a time";
+        let part = PlanPart::from_notes(facts.notes.clone())
+            .followed_by(steps)
+            .with_notes([PlanImpact::Restart.describe(restarted)])
+            .with_notes(
+                self.restart_pods
+                    .then(|| PlanImpact::Drain.describe("each node, once")),
+            )
+            .with_time(10);
+        Ok(OperationPlan::new(title, part))
     }
 
     async fn report(
@@ -154,7 +161,7 @@ impl Operation for RotateCertsOptions {
             RotationGoal::Commit => OperationReport::done(proof).hint("older backup sets have the old keys, and a rebuild from one brings them back").hints(if_kubernetes("bootstrap tokens depend on no key and still work; list them on a control-plane node: kubeadm token list")),
             RotationGoal::Extend => OperationReport::done("all hosts have the renewed CAs")
                 .hints(if_kubernetes("running pods and kubeconfigs outside the cluster keep the old expiry date: restart or replace them before it"))
-                .hint(suggest_command("back up the new certificates", "kopsrun backup certs")),
+                .hint(suggest_command("back up the new certificates", "kopsrun backup create --only certs")),
         };
         Ok(ended.into_report(cx, done, "hosts that are done keep the change"))
     }

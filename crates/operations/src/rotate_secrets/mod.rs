@@ -16,6 +16,7 @@ use kopsrun_facts::encryption::{
 };
 use kopsrun_safe_types::secret::Secret;
 use kopsrun_state::{ClusterState, PlanResult};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::{
@@ -227,7 +228,11 @@ impl Operation for RotateOptions {
             .followed_by(PlanPart::from_steps(remove))
             .followed_by(PlanPart::from_steps(
                 [erase, last_backup].map(|step| step.bind_context(rotation)),
-            ));
+            ))
+            .with_notes([
+                PlanImpact::Restart.describe("each API server, up to three times, one at a time")
+            ])
+            .with_time(10);
         Ok(OperationPlan::new(
             "Encrypt the Secrets with a new key",
             part,

@@ -44,7 +44,10 @@ impl Operation for StartEtcdOptions {
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         let part = PlanPart::new(facts.notes.clone(), steps::steps(facts));
-        Ok(OperationPlan::new("Start all etcd members together", part))
+        Ok(OperationPlan::new(
+            "Start all etcd members together",
+            part.with_time(1),
+        ))
     }
 
     async fn report(

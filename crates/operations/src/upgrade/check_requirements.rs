@@ -270,7 +270,7 @@ fn refuse_pod_security_policy(
         "1.25 has removed the admission plugin PodSecurityPolicy, and it is enabled in: {}",
         list_some(places)
     ))
-    .hint("remove it from --enable-admission-plugins there, as docs/upgrades.md describes under 'The end of PodSecurityPolicy'")
+    .hint("remove it from --enable-admission-plugins there, as docs/upgrades-reference.md describes under 'The end of PodSecurityPolicy'")
     .hint("pods are then unrestricted; to avoid that, upgrade to 1.23 or 1.24 first, and turn on Pod Security Admission")
     .into())
 }

@@ -254,12 +254,16 @@ impl KubernetesChange {
         Ok(())
     }
 
+    pub(super) fn list_waves(&self) -> Vec<Vec<RollingTarget>> {
+        let waves = self.waves.iter();
+        let waves = waves.map(|wave| wave.iter().map(|target| target.node.clone()).collect());
+        waves.collect()
+    }
+
     /// Returns the steps of the waves, then one step for the workers that skip this version.
     pub(super) fn steps(&self, rollout: &Arc<RollingContext>) -> Vec<SharedStep> {
         let mut all = Vec::new();
-        let waves = self.waves.iter();
-        let waves = waves.map(|wave| wave.iter().map(|target| target.node.clone()).collect());
-        for nodes in rollout.options.join_waves(waves) {
+        for nodes in rollout.options.join_waves(self.list_waves()) {
             let title = self.title(&list_some(rolling::names(&nodes)));
             let what = if nodes.iter().any(|node| node.is_control_plane) {
                 format!("control plane and kubelet to {}", self.version)
@@ -390,7 +394,7 @@ impl NodeChange for KubernetesChange {
         // After an earlier attempt the node may already report the new version. Then the old
         // version is unknown.
         (!self.back && before != self.version).then(|| {
-            suggest_command("to roll back", "kopsrun upgrade --back --to")
+            suggest_command("to roll back", "kopsrun upgrade --rollback --to")
                 .value(&before)
                 .words("--limit")
                 .value(&hosts.join(","))

@@ -36,6 +36,7 @@ use crate::upgrade_etcd::{EtcdUpgradeFindings, EtcdUpgradeOptions};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_facts::connections::RunConnections;
 use kopsrun_state::{ClusterState, PlanResult};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use kopsrun_step_engine::step::run_side_by_side;
 use kopsrun_step_engine::{OperationPlan, PlanPart, RunContext, StepsEnd, groups};
@@ -99,6 +100,26 @@ pub(crate) struct UpgradeFindings {
     to: ReleaseVersion,
     /// The number of nodes as text, such as "3 nodes".
     nodes: String,
+}
+
+impl UpgradeOptions {
+    fn describe_impacts(&self, facts: &UpgradeFindings) -> Vec<String> {
+        let rolls = facts.rolls.iter();
+        let waves: Vec<_> = rolls.flat_map(|(change, _)| change.list_waves()).collect();
+        let has_control_plane = waves.iter().flatten().any(|node| node.is_control_plane);
+        let restarted = if has_control_plane {
+            "the control plane and the kubelet of each node"
+        } else {
+            "the kubelet of each node"
+        };
+
+        let mut notes = vec![
+            PlanImpact::Restart.describe(restarted),
+            self.rolling.estimate_time(waves.len()),
+        ];
+        notes.extend(kopsrun_steps::rolling::describe_drains(&waves));
+        notes
+    }
 }
 
 impl Operation for UpgradeOptions {
@@ -168,6 +189,7 @@ impl Operation for UpgradeOptions {
         for (change, roll) in &facts.rolls {
             part = part.followed_by(PlanPart::from_steps(change.steps(roll)));
         }
+        let part = part.with_notes(self.describe_impacts(facts));
         Ok(OperationPlan::new(goal.title(&facts.nodes), part))
     }
 

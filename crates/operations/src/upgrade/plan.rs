@@ -132,9 +132,7 @@ pub fn plan(
         });
     }
 
-    let mut notes = notes(facts, to, options);
-    let waves = versions.iter().map(|one| one.waves.len()).sum();
-    notes.extend(options.rolling.estimate_time(waves));
+    let notes = notes(facts, to, options);
     Ok(UpgradePlan { notes, versions })
 }
 
@@ -217,8 +215,7 @@ fn notes(facts: &UpgradeFacts, to: ReleaseVersion, options: &UpgradeOptions) -> 
     let control_plane_hosts = facts.nodes.iter().filter(|node| node.is_control_plane);
     if control_plane_hosts.count() == 1 && changes_control_plane(&facts.nodes, to) {
         notes.push(
-            "the cluster has only one control-plane node: the API is down while it restarts"
-                .to_owned(),
+            "DOWNTIME: the API is down while the only control-plane node restarts".to_owned(),
         );
     }
 

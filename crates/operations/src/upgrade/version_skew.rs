@@ -55,7 +55,7 @@ fn skew_refusal(why: String) -> OperationError {
 pub(super) fn refuse_downgrade(finding: &str, to: &str) -> OperationError {
     skew_refusal(format!("{finding}, which is newer than {to}")).hint(suggest_options(
         "you can only roll back to the version that a node had before",
-        "--back",
+        "--rollback",
     ))
 }
 
@@ -84,7 +84,7 @@ pub(super) fn check_skew(
             }
             if back && now < to {
                 return Err(OperationError::new(format!(
-                    "{finding}: --back needs an older version, but v{to} is newer"
+                    "{finding}: --rollback needs an older version, but v{to} is newer"
                 )));
             }
         }

@@ -104,10 +104,10 @@ fn the_way_back_goes_one_step() {
     let why = check_skew(version(22), &nodes(20), true).expect_err("an upgrade");
     assert_eq!(
         why.message,
-        "the API server on a runs v1.21.2: --back needs an older version, but v1.22.2 is newer"
+        "the API server on a runs v1.21.2: --rollback needs an older version, but v1.22.2 is newer"
     );
     let why = check_skew(version(20), &nodes(20), false).expect_err("a downgrade");
-    assert!(why.hints.iter().any(|hint| hint.contains("--back")));
+    assert!(why.hints.iter().any(|hint| hint.contains("--rollback")));
 }
 
 #[test]

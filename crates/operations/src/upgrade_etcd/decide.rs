@@ -292,7 +292,7 @@ fn choose_route(
                 OperationError::new(format!("{name} already runs the newer etcd {newer}")).hint(
                     suggest_command(
                         "upgrade to that version, or roll back",
-                        "kopsrun etcd upgrade --back",
+                        "kopsrun etcd upgrade --rollback",
                     ),
                 ),
             );

@@ -15,6 +15,7 @@ use kopsrun_cluster::{ObservedMember, ReleaseVersion};
 use kopsrun_facts::etcd::events;
 use kopsrun_facts::etcd::member_host::RestoreHost;
 use kopsrun_state::{ClusterState, PlanResult};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use kopsrun_step_engine::wording::count_of;
@@ -133,7 +134,9 @@ impl EtcdUpgradeFindings {
     pub(crate) fn plan_part(&self) -> PlanPart {
         let main = &self.upgrade;
         let Some((route, events_route)) = &self.routes else {
-            return PlanPart::from_steps(steps::rollback_steps(main, self.goal));
+            return PlanPart::from_steps(steps::rollback_steps(main, self.goal)).with_notes([
+                PlanImpact::Restart.describe("the upgraded etcd members, one at a time"),
+            ]);
         };
 
         let for_events = |make: &dyn Fn(&Arc<EtcdUpgrade>) -> PlanPart| {
@@ -166,6 +169,10 @@ impl EtcdUpgradeFindings {
             .iter()
             .chain(&events_route.versions)
             .collect();
+        if !versions.is_empty() {
+            let restarted = "each etcd member, one at a time, for each release";
+            part.notes.push(PlanImpact::Restart.describe(restarted));
+        }
         for &version in versions {
             part = part
                 .followed_by(upgrade(main, route, version))
@@ -196,7 +203,7 @@ impl Operation for EtcdUpgradeOptions {
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         let title = format!("Bring all etcd members to {}", facts.goal);
-        Ok(OperationPlan::new(title, facts.plan_part()))
+        Ok(OperationPlan::new(title, facts.plan_part().with_time(5)))
     }
 
     async fn report(

@@ -10,7 +10,7 @@ use kopsrun_step_engine::OperationError;
 use std::collections::BTreeSet;
 
 pub(super) const ROLLBACK_NOTE: &str =
-    "until the last member runs a new version, you can roll back: kopsrun etcd upgrade --back";
+    "until the last member runs a new version, you can roll back: kopsrun etcd upgrade --rollback";
 
 /// The results of the checks of all members.
 #[derive(Default)]

@@ -46,7 +46,11 @@ impl CloudSettings {
             // A file ends with a newline, which no header may hold.
             let token = token.map(|token| Secret::new(token.expose().trim().to_owned()));
             let token = token.filter(|token| !token.expose().is_empty());
-            token.ok_or_else(|| CloudError::Settings(format!("{name} needs a token")))
+            token.ok_or_else(|| {
+                CloudError::Settings(format!(
+                    "clouds.{name} in the settings file needs a token: set its token_file"
+                ))
+            })
         };
         Ok(match self {
             Self::DigitalOcean(settings) => {
@@ -93,7 +97,7 @@ mod tests {
             json!({ "kind": "digitalocean", "cluster": "c" }),
             None,
         ));
-        assert_eq!(no_token, "one needs a token");
+        assert!(no_token.starts_with("clouds.one in the settings file needs a token"));
         let no_user = json!({ "kind": "magnum", "cluster": "c418", "auth": { "auth_url": "https://ks:5000" } });
         assert!(error_of(open(no_user, token())).contains("username"));
         assert!(

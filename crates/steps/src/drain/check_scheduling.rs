@@ -17,7 +17,7 @@ const SCHEDULER_LIMIT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(200);
 const LABEL: &str = "kopsrun.io/scheduler-probe";
 
-/// Adds the hint about `--allow-downtime`, except after Ctrl-C, where no check has failed.
+/// Adds the hint about `--skip-check=downtime`, except after Ctrl-C, where no check has failed.
 fn offer_downtime(why: OperationError) -> OperationError {
     if why.message == OperationError::STOPPED {
         why

@@ -39,7 +39,7 @@ const WATCH_LIMIT: Duration = Duration::from_secs(20);
 const API_OUTAGE_LIMIT: Duration = Duration::from_secs(120);
 
 pub(crate) fn advise_downtime() -> OperatorHint {
-    suggest_options("to evict the pods anyway", "--allow-downtime")
+    suggest_options("to evict the pods anyway", "--skip-check=downtime")
 }
 
 /// Options of a drain.
@@ -255,8 +255,14 @@ impl PodSurvey {
         let jobs = list_some(jobs.map(|pod| describe_owner(pod)).collect::<BTreeSet<_>>());
 
         let notes = [
-            (!data.is_empty()).then(|| format!("DATA STAY BEHIND: on another node, pods start without what they wrote to {data}")),
-            (!jobs.is_empty()).then(|| format!("these Jobs lose a pod, and fail if their backoffLimit allows no other: {jobs}")),
+            (!data.is_empty()).then(|| {
+                format!("LOST: on another node, pods start without what they wrote to {data}")
+            }),
+            (!jobs.is_empty()).then(|| {
+                format!(
+                    "these Jobs lose a pod, and fail if their backoffLimit allows no other: {jobs}"
+                )
+            }),
         ];
         notes.into_iter().flatten().collect()
     }

@@ -11,6 +11,7 @@ use kopsrun_facts::fence::{self, DeviceReading, HostPower, describe_state};
 use kopsrun_facts::node;
 use kopsrun_power::PowerState;
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, StateReader};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::step::StepDefinition;
@@ -146,13 +147,16 @@ impl HostFence {
             "{device} reports that {host} is {}; {identity}",
             describe_state(&self.device.power)
         )];
+        if self.device.power == PowerState::Running {
+            notes.push(PlanImpact::Downtime.describe(format!("{host} is powered off")));
+        }
         if self.was_ready() && self.device.power == PowerState::Running {
             notes.push(format!(
-                "{host} is still Ready: its pods end without a shutdown, and unwritten data is lost"
+                "LOST: {host} is still Ready: its pods end without a shutdown, and unwritten data is lost"
             ));
         }
         if self.quorum == QuorumStatus::Lost {
-            notes.push(format!("{host} may have the newest etcd data: writes that only unreachable hosts have will be lost"));
+            notes.push(format!("LOST: {host} may have the newest etcd data: writes that only unreachable hosts have will be lost"));
         }
         notes
     }

@@ -10,6 +10,7 @@ use kopsrun_cluster::{ClusterView, EtcdMember, MemberHealth, ObservedMember};
 use kopsrun_facts::etcd::inspect_member_machine::{DataDirState, MachineState};
 use kopsrun_journal::QuorumTolerance;
 use kopsrun_step_engine::OperationError;
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::hint::{quote_value, suggest_command, suggest_options};
 use kopsrun_step_engine::wording::count_of;
 
@@ -551,9 +552,9 @@ fn notes(
     }
 
     if branch == MembershipOrder::InPlace {
-        notes.push(
-            "the old member is removed first, because the new one needs its address".to_owned(),
-        );
+        notes.push(PlanImpact::Risk.describe(
+            "etcd has one member fewer meanwhile: the old member is removed first, because the new one needs its address",
+        ));
     }
     if new.is_none()
         && matches!(facts.machine, MachineState::Reachable { data, .. } if data != DataDirState::None)

@@ -483,6 +483,7 @@ impl SimulatedOperator {
         let shown = record.emit_synced(RunEvent::Plan {
             title: String::new(),
             notes: Vec::new(),
+            details: Vec::new(),
             steps: planned,
         });
         shown.expect("recorded");

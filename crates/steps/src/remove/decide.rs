@@ -306,7 +306,8 @@ impl NodeRemoval<'_> {
         let by_hand = suggest_options(
             "or power the machine off by hand, then confirm that with this option",
             "--fenced",
-        );
+        )
+        .value(&host);
         let device = self.host.fence_device(self.node);
         let device = device.map_refusals(|why| why.hint(by_hand.clone()));
         PlanChecks::default()

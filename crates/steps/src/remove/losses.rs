@@ -350,12 +350,12 @@ impl RemoveFacts {
         notes.extend(at_stake.side_effects.iter().cloned());
         if !at_stake.daemon_volumes.is_empty() && self.loses_disks(options) {
             notes.push(format!(
-                "LOST with the machine: what DaemonSet and static pods keep in {}",
+                "LOST: what DaemonSet and static pods keep on the machine, in {}",
                 list_some(&at_stake.daemon_volumes)
             ));
         }
         if !at_stake.static_pods.is_empty() {
-            notes.push(format!("these static pods end with the node, and kubeadm reset deletes their manifests: {}", list_some(&at_stake.static_pods)));
+            notes.push(format!("LOST: these static pods end with the node, and kubeadm reset deletes their manifests: {}", list_some(&at_stake.static_pods)));
         }
         if !at_stake.attachments.is_empty() {
             notes.push(format!(

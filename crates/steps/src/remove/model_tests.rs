@@ -194,7 +194,7 @@ impl ClusterModel {
             ..RemoveOptions::default()
         };
         options.drain.allow_downtime =
-            has("--allow-downtime") || self.defect == "consent is assumed";
+            has("--skip-check=downtime") || self.defect == "consent is assumed";
 
         let (nodes, pods) = self.list_objects();
         let own_pods = pods

@@ -13,9 +13,11 @@ use kopsrun_facts::concurrent_maintenance;
 use kopsrun_facts::data_copies::ApplicationData;
 use kopsrun_facts::etcd::events;
 use kopsrun_state::{PlanChecks, PlanResult};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::hint::{suggest_command, suggest_options};
 use kopsrun_step_engine::hooks::{self, HookMoment};
 use kopsrun_step_engine::step::StepDefinition;
+use kopsrun_step_engine::wording::count_of;
 use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationError, PlanPart};
 use serde::{Deserialize, Serialize};
@@ -119,10 +121,14 @@ pub(super) fn check_rules(facts: &RemoveFacts, options: &RemoveOptions) -> PlanR
 
 fn list_notes(facts: &RemoveFacts) -> Vec<String> {
     let node = &facts.node;
-    let mut notes = vec![format!(
-        "pods: {} to evict, {} to stay (such as DaemonSet and static pods)",
-        facts.evict, facts.stay
-    )];
+    let pods = count_of(facts.evict, "pod");
+    let mut notes = vec![PlanImpact::Drain.describe(match facts.stay {
+        _ if facts.machine_is_gone() => {
+            format!("{node}: its machine is gone, so its pods are deleted without an eviction")
+        }
+        0 => format!("{node}: {pods} to evict"),
+        stay => format!("{node}: {pods} to evict, {stay} to stay (DaemonSet and static pods)"),
+    })];
     notes.extend(facts.membership.iter().flatten().cloned());
     notes.extend(facts.others_at_work.iter().cloned());
     notes.extend(facts.blocked.iter().cloned());
@@ -142,7 +148,7 @@ fn list_notes(facts: &RemoveFacts) -> Vec<String> {
     }
     if facts.machine_is_gone() && !facts.losses.is_empty() {
         notes.push(format!(
-            "these pods are deleted too, and have no controller or lose their emptyDir data: {}",
+            "LOST: these pods are deleted too, and have no controller or lose their emptyDir data: {}",
             facts.losses.join(", ")
         ));
     }
@@ -313,7 +319,7 @@ fn require_stoppable_kubelet(
             "the inventory leads to a new machine for {node}, but the old one may still run at {address}"
         ))
         .hint("its containers may still write to volumes, and its kubelet could register the node again")
-        .hint(command.value(&node).words("--fenced")));
+        .hint(command.value(&node).words("--fenced").value(&node)));
     }
 
     match &facts.unreachable {
@@ -327,7 +333,7 @@ fn require_stoppable_kubelet(
             "{node} is unreachable over SSH: {}",
             why.message
         ))
-        .hint(suggest_options("its containers may still write to volumes, so power the machine off, then confirm that with this option", "--fenced"))),
+        .hint(suggest_options("its containers may still write to volumes, so power the machine off, then confirm that with this option", "--fenced").value(&node))),
         _ => Ok(()),
     }
 }

@@ -206,7 +206,7 @@ fn a_spare_copy_needs_no_consent_and_the_last_one_does() {
         ..remove()
     };
     let part = plan(&last, &in_place).expect("a plan");
-    assert!(part.notes.join("\n").contains("UNAVAILABLE: shop/db"));
+    assert!(part.notes.join("\n").contains("DOWNTIME: shop/db"));
     assert!(part.effects.reduced_data.is_empty());
 }
 

@@ -22,11 +22,12 @@ use kopsrun_facts::node::disruption_budget::{BudgetNode, BudgetShare, Disruption
 use kopsrun_facts::{node, package_manager};
 use kopsrun_health::window::WeeklyHours;
 use kopsrun_state::{PlanOutcome, PlanResult, PlanStop, collect_all};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::fan_out::try_join_hosts;
 use kopsrun_step_engine::hint::OperatorHint;
 use kopsrun_step_engine::hooks::HookFiles;
-use kopsrun_step_engine::wording::format_duration;
+use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationError, RunContext, WaitControl, groups};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -131,17 +132,32 @@ impl RollingOptions {
         steps
     }
 
-    /// Returns a note with the estimated time, or `None` for fewer than two waves. `waves` is their
-    /// number before [`Self::join_waves`].
-    pub fn estimate_time(&self, waves: usize) -> Option<String> {
-        let per_wave = (MINUTES_PER_NODE * 60) as f64 + self.soak.as_secs_f64();
-        let pauses = waves.checked_sub(1).filter(|pauses| *pauses > 0)?;
-        let seconds = per_wave * waves as f64 + self.pause.as_secs_f64() * pauses as f64;
-        Some(format!(
-            "estimated time: {} for {waves} waves, if a node takes {MINUTES_PER_NODE} minutes",
-            format_duration(seconds)
-        ))
+    /// Returns the note about the duration. `waves` is their number before [`Self::join_waves`].
+    pub fn estimate_time(&self, waves: usize) -> String {
+        let per_wave = Duration::from_mins(MINUTES_PER_NODE) + self.soak;
+        let pauses = self.pause.as_secs() as usize * waves.saturating_sub(1);
+        let minutes = (per_wave.as_secs() as usize * waves + pauses + 30) / 60;
+        format!(
+            "{}, if a node takes {MINUTES_PER_NODE} minutes",
+            PlanImpact::estimate_time(minutes)
+        )
     }
+}
+
+/// Returns the note that names the drained nodes of `waves`, or `None` if no node is drained.
+pub fn describe_drains(waves: &[Vec<RollingTarget>]) -> Option<String> {
+    let mut seen = BTreeSet::new();
+    let targets = waves.iter().flatten().filter(|target| target.is_node);
+    let mut names: Vec<&str> = targets.map(|target| target.name.as_str()).collect();
+    names.retain(|name| seen.insert(*name));
+
+    let pace = match (names.len(), waves.iter().map(Vec::len).max()?) {
+        (0, _) => return None,
+        (1, _) => String::new(),
+        (_, 1) => " (one at a time)".to_owned(),
+        (_, largest) => format!(" (up to {largest} at a time)"),
+    };
+    Some(PlanImpact::Drain.describe(format!("{}{pace}", list_some(names))))
 }
 
 /// A machine that a rolling change is applied to.
@@ -433,8 +449,7 @@ mod tests {
             pause: Duration::from_secs(600),
             ..RollingOptions::default()
         };
-        let note = options.estimate_time(11).expect("a note");
-        assert!(note.contains(": 2 h 24 min for 11 waves"), "{note}");
-        assert_eq!(options.estimate_time(1), None);
+        let note = options.estimate_time(11);
+        assert!(note.starts_with("TIME: about 2 h 24 min"), "{note}");
     }
 }

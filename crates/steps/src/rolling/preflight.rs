@@ -279,7 +279,7 @@ impl RollingContext {
 
         proof.map_err(|why| if wait.is_cancelled() { why } else { why
         .hint(groups::advise_limit(&format!("{name} was not drained or changed; repair it, or exclude it"), &self.cx.site, &self.options.hosts, &[host]))
-        .hint(format!("if the change is its repair: kubectl cordon {0}; run this with --limit {1} --despite-others; kubectl uncordon {0}", quote_value(name), quote_value(host)))
+        .hint(format!("if the change is its repair: kubectl cordon {0}; run this with --limit {1} --skip-check=other-operators; kubectl uncordon {0}", quote_value(name), quote_value(host)))
         .hint("if only the test pod can't work there, set `kopsrun_probe_image: none` for that host") })
     }
 

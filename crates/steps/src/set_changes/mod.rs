@@ -176,7 +176,7 @@ impl ChangesSinceSet<'_> {
             .hint(rollback);
         if let Some(record) = &file.record {
             why = why.hint(format!(
-                "only if `{ROTATE_CERTS} --back` has undone that change: move {record} to another directory, and try again"
+                "only if `{ROTATE_CERTS} --rollback` has undone that change: move {record} to another directory, and try again"
             ));
         }
         Err(why)

@@ -182,7 +182,7 @@ async fn verify_files(site: &ClusterSite, set: &BackupSet) -> Result<(), Operati
 pub(super) fn advise_etcd_only() -> OperatorHint {
     suggest_command(
         "if the nodes still have the keys, verify only etcd's data",
-        "kopsrun backup drill --etcd-only",
+        "kopsrun backup drill --depth=etcd",
     )
 }
 

@@ -1,4 +1,4 @@
-//! `backup diff` and `backup cat`: read the contents of snapshots without starting an etcd.
+//! `backup diff` and `backup show`: read the contents of snapshots without starting an etcd.
 
 use crate::backup::snapshot;
 use kopsrun_backup::manifest::SnapshotManifest;

@@ -51,7 +51,7 @@ pub async fn plan_prune(
         return Err(
             OperationError::new("no retention policy was given").hint(suggest_options(
                 "for example",
-                "--keep-last 3 --keep-daily 7 --keep-weekly 4 --keep-monthly 12",
+                "--keep last=3,daily=7,weekly=4,monthly=12",
             )),
         );
     }

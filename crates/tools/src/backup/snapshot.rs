@@ -1,5 +1,5 @@
 //! `etcd snapshot`, which chooses a member and reports the state of the cluster, and
-//! `backup verify`, which checks that a backup set is undamaged.
+//! `backup drill --depth=checksums`, which checks that a backup set is undamaged.
 
 use futures::future::join_all;
 use kopsrun_backup::snapshot::{self, SnapshotMember, check};

@@ -92,7 +92,8 @@ impl ConnectedMachine {
         let others: Vec<String> = others.iter().map(|name| quote(name)).collect();
         let names = self
             .call(&format!("download_packages {version} {}", others.join(" ")))
-            .await?;
+            .await
+            .map_err(explain_unknown_packages)?;
         Ok(names.iter().map(|name| FileName::made_of(name)).collect())
     }
 
@@ -158,4 +159,21 @@ fn hosts_toml(registry: &Json) -> String {
         }
     }
     text
+}
+
+/// Replaces apt's line for each unknown package with one sentence. Other errors stay as they are.
+fn explain_unknown_packages(why: OperationError) -> OperationError {
+    let lines = why.message.split("Unable to locate package ").skip(1);
+    let names: Vec<&str> = lines
+        .filter_map(|rest| rest.split_whitespace().next())
+        .collect();
+    if names.is_empty() {
+        return why;
+    }
+
+    let names = kopsrun_step_engine::wording::list_some(names);
+    OperationError::new(format!(
+        "the package sources of the downloading machine don't have {names}"
+    ))
+    .hint("its mirror may be unreachable; check that there: apt-get update")
 }

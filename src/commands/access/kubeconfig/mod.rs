@@ -19,8 +19,8 @@ use std::path::{Path, PathBuf};
 
 const KUBECONFIG: &str = "\
 Examples:
-  kopsrun access kubeconfig -i inventory.yml --to ~/.kube/config
-  kopsrun access kubeconfig -i inventory.yml --server https://api.example.com:6443 --to admin.conf
+  kopsrun access kubeconfig -i inventory.yml --output-file ~/.kube/config
+  kopsrun access kubeconfig -i inventory.yml --server https://api.example.com:6443 --output-file admin.conf
 
 The kubeconfig grants administrator access. Protect it like a password.
 It is written to a file or a pipe, but never to a terminal. In an existing
@@ -37,20 +37,23 @@ pub(crate) struct KubeconfigArgs {
     server: Option<String>,
     /// Add it to this file, readable only by you [default: standard output]
     #[arg(long, value_name = "FILE")]
-    to: Option<PathBuf>,
+    output_file: Option<PathBuf>,
     #[command(flatten)]
     operation: OperationArgs,
 }
 
 pub(super) fn run(args: &KubeconfigArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let file = args.to.as_deref().filter(|file| *file != Path::new("-"));
+    let file = args
+        .output_file
+        .as_deref()
+        .filter(|file| *file != Path::new("-"));
     if context.terminal && file.is_none() {
         let why =
             "the kubeconfig contains an administrator's key, so it is not shown on a terminal";
         return Err(
             CliFailure::new(ExitKind::Refused, why).hint(suggest_command(
                 "write it to a file",
-                "kopsrun access kubeconfig --to admin.conf",
+                "kopsrun access kubeconfig --output-file admin.conf",
             )),
         );
     }
@@ -92,7 +95,7 @@ fn add_to_file(
     let path = file.unwrap_or(Path::new("-"));
     let refuse = |why: &str| {
         file_failure(path, &format!("{why}; nothing was written"))
-            .hint("name another file with --to")
+            .hint("name another file with --output-file")
     };
     // Don't use the Ansible YAML parser: it reads `12:30` as a number and `1e3` as text, and
     // kubectl does the opposite.

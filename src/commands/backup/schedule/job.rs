@@ -71,6 +71,9 @@ pub(super) fn run(args: &RunScheduleArgs, context: &CommandContext) -> Result<u8
         }
         Err((code, why)) => {
             context.print(&format!("{name} failed: {why}\n"))?;
+            if let Some(url) = &job.ping_failure {
+                ping(url)?;
+            }
             Ok(code)
         }
     }

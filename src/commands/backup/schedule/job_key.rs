@@ -15,9 +15,9 @@ pub(super) fn settle_key(
     args: &AddScheduleArgs,
     context: &CommandContext,
 ) -> Result<Option<String>, CliFailure> {
-    let key = args.encryption.choose_key(&args.operation, context)?;
+    let key = args.job.encryption.choose_key(&args.operation, context)?;
     let seal = key.encryption(&StderrProgress)?;
-    if args.drill
+    if args.job.drill
         && matches!(seal, SetEncryption::Recipients(_))
         && args.operation.identities.is_empty()
     {

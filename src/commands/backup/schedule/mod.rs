@@ -4,15 +4,16 @@ mod install;
 mod job;
 mod job_key;
 
+use super::create::BackupJobArgs;
 use crate::backup::store::BackupStore;
 use crate::cli::context::CommandContext;
-use crate::cli::encryption_args::EncryptionArgs;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
+use crate::cli::values::parse_interval;
 use crate::connection::ConnectionMethod;
 use crate::output::table::TextTable;
-use crate::step_engine::hint::{suggest_command, suggest_options};
+use crate::step_engine::hint::{quote_value, suggest_command, suggest_options};
 use crate::tools::backup::schedule::JobDirectory;
 use crate::tools::backup::schedule::{
     self, CalendarTiming, JobAccount, PodOptions, ScheduledJob, SystemdUnit, UNITS, cronjob,
@@ -41,11 +42,10 @@ enum ScheduleCommand {
 
 const EXAMPLES: &str = "\
 Examples:
-  kopsrun backup schedule add etcd-backup --every 6h -i inventory.yml --drill --keep-last 4 --keep-daily 14 \\
-      --metrics /var/lib/node_exporter/textfile/kopsrun.prom --ping https://hc.example.org/ping/etcd
-  kopsrun backup schedule add etcd-backup --cron '30 3 * * 1-5' -i inventory.yml --store s3://backups/prod?region=eu-central-1
-  kopsrun backup schedule add etcd-backup --every 6h -i inventory.yml --print cron
-  kopsrun backup schedule add etcd-backup --every 6h -i inventory.yml --print kubernetes --image registry.example.org/kopsrun:1
+  kopsrun backup schedule add etcd-backup --every 6h -i inventory.yml --drill --keep last=4,daily=14 --metrics /var/lib/prometheus/node-exporter/kopsrun.prom
+  kopsrun backup schedule add nightly --cron '30 3 * * *' -i inventory.yml
+  kopsrun backup schedule add nightly --every 1d -i inventory.yml --print cron
+  kopsrun backup schedule add nightly --every 1d -i inventory.yml --print kubernetes --image registry.example.org/kopsrun:1
 
 Installs a hardened systemd service and a timer with a random delay. The job
 runs as you, with your keys; sudo is used only to install it. It is run once
@@ -54,8 +54,8 @@ first, and installed only if that works.
 A job never runs twice at the same time. A run that was missed while the
 controller was powered off is started later.
 
-After each successful run, curl requests the --ping URL. Your monitoring can
-alert when the ping is missing.";
+After each run, curl requests the URL of --ping or of --ping-failure. For
+Prometheus, use --metrics with docs/monitoring/backup-alerts.yml.";
 
 /// Install a systemd timer that creates backup sets
 #[derive(Debug, Args)]
@@ -64,44 +64,34 @@ struct AddScheduleArgs {
     /// Job name: letters, digits and dashes
     name: String,
     /// Interval, such as 15m, 6h, 1d or 1w
-    #[arg(long, value_name = "TIME", required_unless_present_any = ["cron", "on_calendar"])]
-    every: Option<String>,
+    #[arg(long, value_name = "TIME", required_unless_present = "cron", value_parser = parse_interval)]
+    every: Option<std::time::Duration>,
     /// Schedule in crontab format, such as '30 3 * * 1-5'
     #[arg(long, value_name = "FIELDS", conflicts_with = "every")]
     cron: Option<String>,
-    /// Schedule as a systemd calendar expression, such as 'Mon..Fri 03:00'
-    #[arg(long, value_name = "SPEC", conflicts_with_all = ["every", "cron"])]
-    on_calendar: Option<String>,
-    /// Verify each backup set with a restore drill
-    #[arg(long)]
-    drill: bool,
     #[command(flatten)]
-    encryption: EncryptionArgs,
-    /// Remove old backup sets, keeping the newest N
-    #[arg(long, value_name = "N")]
-    keep_last: Option<usize>,
-    /// Keep one set per day for the last N days
-    #[arg(long, value_name = "N")]
-    keep_daily: Option<usize>,
-    /// Keep one set per week for the last N weeks
-    #[arg(long, value_name = "N")]
-    keep_weekly: Option<usize>,
-    /// Keep one set per month for the last N months
-    #[arg(long, value_name = "N")]
-    keep_monthly: Option<usize>,
+    job: BackupJobArgs,
     /// Write metrics to this file, for node_exporter's textfile collector
     #[arg(long, value_name = "FILE")]
     metrics: Option<PathBuf>,
     /// Request this URL after each successful run
     #[arg(long, value_name = "URL")]
     ping: Option<String>,
+    /// Request this URL after each failed run
+    #[arg(long, value_name = "URL")]
+    ping_failure: Option<String>,
     /// Print systemd units, a crontab line or a Kubernetes CronJob
     ///
     /// Nothing is installed, but the job is saved.
     #[arg(long, value_enum, value_name = "WHAT")]
     print: Option<PrintFormat>,
     /// With --print kubernetes: the container image that has kopsrun
-    #[arg(long, value_name = "IMAGE", required_if_eq("print", "kubernetes"))]
+    #[arg(
+        long,
+        hide_short_help = true,
+        value_name = "IMAGE",
+        required_if_eq("print", "kubernetes")
+    )]
     image: Option<String>,
     #[command(flatten)]
     operation: OperationArgs,
@@ -159,7 +149,7 @@ impl JobFilterArgs {
 struct RunScheduleArgs {
     name: String,
     /// Wait for a random time first, as the systemd timer does
-    #[arg(long)]
+    #[arg(long, hide = true)]
     spread: bool,
     /// Run the job that `backup schedule add` is trying
     #[arg(long, hide = true)]
@@ -279,7 +269,7 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
     check_job_conflicts(args, &job, context)?;
 
     if let Some(file) = &job.metrics {
-        crate::cli::output_file::keep_other_content(file, b"kopsrun_backup_", context)?;
+        crate::cli::output_file::keep_other_content(file, b"kopsrun_", context)?;
     }
     job.key = job_key::settle_key(args, context)?;
 
@@ -299,15 +289,7 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
 
     match args.print {
         Some(PrintFormat::Kubernetes) => print_cronjob(args, &job, context)?,
-        Some(PrintFormat::Cron) => {
-            let line = crontab(&job, &program).ok_or_else(|| {
-                CliFailure::new(
-                    ExitKind::Input,
-                    "cron does not support this schedule: use --every or --cron",
-                )
-            })?;
-            context.print(&line)?;
-        }
+        Some(PrintFormat::Cron) => context.print(&crontab(&job, &program))?,
         Some(PrintFormat::Systemd) => {
             let [service, timer, _] = &units;
             for unit in [service, timer] {
@@ -318,7 +300,7 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
             // Don't create a store's directory: it may be on a disk that isn't mounted now.
             let own = |path: &&PathBuf| !stores.iter().any(|store| store.directory() == Some(path));
             for path in writable.iter().filter(own) {
-                std::fs::create_dir_all(path).map_err(|e| file_failure(path, &e))?;
+                prepare_directory(path, account.user)?;
             }
             return try_and_install(&job, &units, account.user, context);
         }
@@ -371,12 +353,13 @@ fn try_and_install(
         saved.map_err(CliFailure::internal)
     };
 
-    // The trial run continues if this command is killed, so it must not remove sets or write the
-    // installed job's metrics.
+    // The trial run continues if this command is killed, so it must not remove sets, raise an
+    // alarm, or write the installed job's metrics.
     let mut harmless = job.clone();
     if let Some(words) = &mut harmless.prune {
-        words.push("--dry-run".to_owned());
+        words.push("--plan".to_owned());
     }
+    harmless.ping_failure = None;
     harmless.metrics = job
         .metrics
         .as_ref()
@@ -427,6 +410,27 @@ fn try_and_install(
         context.print(&format!("{}\n", jobs.read_overview(job).describe()))?;
     }
     Ok(0)
+}
+
+/// Creates a directory that the job writes to, and checks that `user` may do that.
+fn prepare_directory(path: &Path, user: &str) -> Result<(), CliFailure> {
+    let may_write = |()| Ok(rustix::fs::access(path, rustix::fs::Access::WRITE_OK)?);
+    let prepared = std::fs::create_dir_all(path).and_then(may_write);
+    prepared.map_err(|error: io::Error| {
+        if error.kind() != io::ErrorKind::PermissionDenied {
+            return file_failure(path, &error);
+        }
+
+        let why = format!(
+            "the job runs as {user}, who can't write to {}",
+            path.display()
+        );
+        CliFailure::new(ExitKind::Input, why).hint(format!(
+            "give {user} that directory: sudo install -d -o {} {}",
+            quote_value(user),
+            quote_value(&path.display())
+        ))
+    })
 }
 
 fn file_failure(path: &Path, error: &std::io::Error) -> CliFailure {
@@ -522,39 +526,31 @@ fn writable(
 
 /// Builds the job from the options. Its key is chosen later.
 fn describe(args: &AddScheduleArgs, context: &CommandContext) -> Result<ScheduledJob, CliFailure> {
-    let timing = match (&args.every, &args.cron, &args.on_calendar) {
-        (Some(every), ..) => CalendarTiming::parse_interval(every),
-        (_, Some(fields), _) => CalendarTiming::cron(fields),
-        (.., Some(spec)) => Ok(CalendarTiming::calendar(spec)),
-        _ => Err("--every, --cron or --on-calendar is missing".to_owned()),
+    let timing = match args.every {
+        Some(every) => CalendarTiming::every(every),
+        None => CalendarTiming::cron(args.cron.as_deref().unwrap_or_default()),
     };
     let timing = timing.map_err(|why| CliFailure::new(ExitKind::Input, why))?;
 
-    let keeps = [
-        ("--keep-last", args.keep_last),
-        ("--keep-daily", args.keep_daily),
-        ("--keep-weekly", args.keep_weekly),
-        ("--keep-monthly", args.keep_monthly),
-    ];
-    let keeps: Vec<String> = keeps
-        .iter()
-        .filter_map(|(name, count)| Some(format!("{name}={}", (*count)?)))
-        .collect();
-    let shared = args.operation.for_child(context)?.for_operations;
+    let shared = args.operation.for_child(context)?;
     let words = |verb: &str, more: &[String]| -> Vec<String> {
         let own = ["backup".to_owned(), verb.to_owned()];
-        own.iter().chain(&shared).chain(more).cloned().collect()
+        [&own, shared.select(&own).as_slice(), more].concat()
     };
 
     Ok(ScheduledJob {
         name: args.name.clone(),
         timing,
         directory: context.directory.clone(),
-        create: words("create", &args.encryption.words(context)?),
-        drill: args.drill.then(|| words("drill", &[])),
-        prune: (!keeps.is_empty()).then(|| words("prune", &keeps)),
+        create: words("create", &args.job.encryption.words(context)?),
+        drill: args.job.drill.then(|| words("drill", &[])),
+        prune: args
+            .job
+            .keep
+            .map(|keep| words("prune", &[format!("--keep={keep}")])),
         metrics: args.metrics.as_deref().map(|file| context.path(file)),
         ping: args.ping.clone(),
+        ping_failure: args.ping_failure.clone(),
         key: None,
     })
 }

@@ -119,7 +119,10 @@ pub(in crate::restore_etcd) fn find_additions(
 fn refuse_lost_key(loss: String) -> OperationError {
     OperationError::new(loss)
         .hint(suggest_command("use a newer set", "kopsrun backup list"))
-        .hint(suggest_options("to accept their loss, add", "--unverified"))
+        .hint(suggest_options(
+            "to accept their loss, add",
+            "--skip-check=encryption-keys",
+        ))
 }
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {

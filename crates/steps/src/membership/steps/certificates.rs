@@ -58,7 +58,7 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, Operation
                 OperationError::new(format!("certificates are missing: {}", missing.join(", ")))
                     .hint(suggest_command(
                         "back up certificates while the nodes are healthy",
-                        "kopsrun backup certs",
+                        "kopsrun backup create --only certs",
                     )),
             ),
         });

@@ -208,7 +208,7 @@ async fn wait_for_answer(
         let message = format!("an API server doesn't start on the restored etcd: {why}");
         let hint = suggest_command(
             "to verify only etcd's data",
-            "kopsrun backup drill --etcd-only",
+            "kopsrun backup drill --depth=etcd",
         );
         return Err(OperationError::new(message).hint(hint).into());
     }

@@ -32,11 +32,9 @@ pub struct PodOptions<'a> {
 /// of the manifest has the command that creates it.
 ///
 /// # Errors
-/// The schedule has no cron form, or the job reads a directory, which a Secret can't hold.
+/// The job reads a directory, which a Secret can't hold.
 pub fn cronjob(job: &ScheduledJob, pod: &PodOptions<'_>) -> Result<String, String> {
-    let schedule = job.timing.cron.as_ref();
-    let schedule = schedule
-        .ok_or("a CronJob can't use a systemd calendar expression: use --every or --cron")?;
+    let schedule = &job.timing.cron;
     let name = format!("kopsrun-{}", job.name).to_lowercase();
 
     let words = job.create.iter().chain(job.drill.iter().flatten());

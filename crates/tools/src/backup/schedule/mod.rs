@@ -43,6 +43,9 @@ pub struct ScheduledJob {
     /// A URL that is requested after each success, so that a monitor notices a missing request.
     #[serde(default)]
     pub ping: Option<String>,
+    /// A URL that is requested after each failure.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ping_failure: Option<String>,
     /// The controller's key that the operator was shown when the job was added. It is `None` if
     /// `create` says how to encrypt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -240,47 +243,48 @@ impl JobDirectory {
     }
 }
 
-/// Formats the history for node_exporter's textfile collector.
+/// Formats the history for node_exporter's textfile collector. The names and the label `schedule` are
+/// those of `kopsrun serve`, so that one set of alerts fits both. Prometheus would rename a label `job`.
 pub fn metrics(name: &str, history: &JobHistory) -> String {
     let time = |at: Option<Timestamp>| at.map_or(0.0, |at| at.as_second() as f64);
     let all: [(&str, &str, f64); 8] = [
         (
-            "last_success_timestamp_seconds",
+            "backup_taken_timestamp_seconds",
             "When a backup set was last taken",
             time(history.succeeded),
         ),
         (
-            "last_verified_timestamp_seconds",
+            "backup_verified_timestamp_seconds",
             "When a backup set was last verified by a restore drill",
             time(history.verified),
         ),
         (
-            "last_start_timestamp_seconds",
+            "schedule_last_start_timestamp_seconds",
             "When the job last started",
             time(history.started),
         ),
         (
-            "duration_seconds",
+            "schedule_seconds",
             "How long the last run took",
             history.seconds,
         ),
         (
-            "failures",
+            "schedule_failures",
             "Runs that failed since the last success",
             history.failures as f64,
         ),
         (
-            "set_size_bytes",
+            "backup_size_bytes",
             "Size of the last backup set on disk",
             history.size as f64,
         ),
         (
-            "set_revision",
+            "backup_revision",
             "etcd revision in the last backup set",
             history.revision as f64,
         ),
         (
-            "set_missing_hosts",
+            "backup_missing_hosts",
             "Hosts whose files the last backup set lacks",
             history.missing_hosts.len() as f64,
         ),
@@ -289,8 +293,8 @@ pub fn metrics(name: &str, history: &JobHistory) -> String {
     all.iter()
         .map(|(metric, help, value)| {
             format!(
-                "# HELP kopsrun_backup_{metric} {help}\n# TYPE kopsrun_backup_{metric} gauge\n\
-                 kopsrun_backup_{metric}{{job=\"{name}\"}} {value}\n"
+                "# HELP kopsrun_{metric} {help}\n# TYPE kopsrun_{metric} gauge\n\
+                 kopsrun_{metric}{{schedule=\"{name}\"}} {value}\n"
             )
         })
         .collect()
@@ -303,13 +307,14 @@ mod tests {
     fn job() -> ScheduledJob {
         ScheduledJob {
             name: "etcd-backup".to_owned(),
-            timing: CalendarTiming::parse_interval("6h").expect("a time"),
+            timing: CalendarTiming::every(std::time::Duration::from_hours(6)).expect("a time"),
             directory: "/root".into(),
             create: vec!["backup".into(), "create".into()],
             drill: None,
             prune: None,
             metrics: None,
             ping: None,
+            ping_failure: None,
             key: None,
         }
     }
@@ -374,7 +379,7 @@ mod tests {
 
         let text = metrics("etcd-backup", &history);
         assert!(
-            text.contains("kopsrun_backup_failures{job=\"etcd-backup\"} 2\n"),
+            text.contains("kopsrun_schedule_failures{schedule=\"etcd-backup\"} 2\n"),
             "{text}"
         );
 

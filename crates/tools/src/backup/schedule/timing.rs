@@ -3,6 +3,7 @@
 
 use super::cron;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// A calendar expression, and the longest random delay of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -12,57 +13,55 @@ pub struct CalendarTiming {
     /// The value of `RandomizedDelaySec=`, in seconds. It keeps many controllers from starting at
     /// the same moment.
     pub jitter: u64,
-    /// The five time fields of a crontab line. `None` if a calendar expression was given directly.
-    pub cron: Option<String>,
+    /// The five time fields of a crontab line.
+    pub cron: String,
 }
 
 /// The upper limit of the random delay, in seconds. A longer delay has no benefit.
 const MAX_JITTER: u64 = 1800;
 
+const MINUTE: u64 = 60;
+const HOUR: u64 = 60 * MINUTE;
+const DAY: u64 = 24 * HOUR;
+
 impl CalendarTiming {
-    /// Parses an interval such as `15m`, `6h`, `1d` or `1w`. Minutes must divide an hour, and hours
-    /// must divide a day.
+    /// Returns the timing for an interval. Minutes must divide an hour, and hours must divide a day.
     ///
     /// # Errors
-    /// The text is not such an interval.
-    pub fn parse_interval(text: &str) -> Result<Self, String> {
-        let wrong = || {
-            format!(
-                "'{text}' is not a valid interval: use minutes that divide an hour (15m), hours that divide a day (6h), 1d or 1w"
-            )
+    /// The interval is none of those, and neither a day nor a week.
+    pub fn every(interval: Duration) -> Result<Self, String> {
+        let divides = |whole: u64, unit: u64| {
+            let seconds = interval.as_secs();
+            seconds.is_multiple_of(unit)
+                && (1..whole).contains(&seconds)
+                && whole.is_multiple_of(seconds)
         };
 
-        let unit = text.chars().last().ok_or_else(wrong)?;
-        let count: u64 = text
-            .strip_suffix(unit)
-            .and_then(|n| n.parse().ok())
-            .filter(|n| *n > 0)
-            .ok_or_else(wrong)?;
-
-        let (calendar, cron, seconds) = match (unit, count) {
-            ('m', n) if n < 60 && 60 % n == 0 => (
-                format!("*-*-* *:00/{n}:00"),
-                format!("*/{n} * * * *"),
-                n * 60,
-            ),
-            ('h', n) if n < 24 && 24 % n == 0 => (
-                format!("*-*-* 00/{n}:00:00"),
-                format!("0 */{n} * * *"),
-                n * 3600,
-            ),
-            ('h', 24) | ('d', 1) => ("*-*-* 00:00:00".to_owned(), "0 0 * * *".to_owned(), 86_400),
-            ('d', 7) | ('w', 1) => (
-                "Mon *-*-* 00:00:00".to_owned(),
-                "0 0 * * 1".to_owned(),
-                604_800,
-            ),
-            _ => return Err(wrong()),
+        let seconds = interval.as_secs();
+        let (calendar, cron) = if divides(HOUR, MINUTE) {
+            let minutes = seconds / MINUTE;
+            (
+                format!("*-*-* *:00/{minutes}:00"),
+                format!("*/{minutes} * * * *"),
+            )
+        } else if divides(DAY, HOUR) {
+            let hours = seconds / HOUR;
+            (
+                format!("*-*-* 00/{hours}:00:00"),
+                format!("0 */{hours} * * *"),
+            )
+        } else if seconds == DAY {
+            ("*-*-* 00:00:00".to_owned(), "0 0 * * *".to_owned())
+        } else if seconds == 7 * DAY {
+            ("Mon *-*-* 00:00:00".to_owned(), "0 0 * * 1".to_owned())
+        } else {
+            return Err("a timer can't keep this interval: use minutes that divide an hour (15m), hours that divide a day (6h), 1d or 1w".to_owned());
         };
 
         Ok(Self {
             calendar,
             jitter: (seconds / 10).min(MAX_JITTER),
-            cron: Some(cron),
+            cron,
         })
     }
 
@@ -75,17 +74,8 @@ impl CalendarTiming {
         Ok(Self {
             calendar,
             jitter: 300,
-            cron: Some(fields),
+            cron: fields,
         })
-    }
-
-    /// Accepts a calendar expression of systemd unchanged. systemd itself validates it.
-    pub fn calendar(text: &str) -> Self {
-        Self {
-            calendar: text.to_owned(),
-            jitter: 300,
-            cron: None,
-        }
     }
 }
 
@@ -95,23 +85,21 @@ mod tests {
 
     #[test]
     fn rhythms_become_calendars() {
-        for (text, calendar, cron, jitter) in [
-            ("15m", "*-*-* *:00/15:00", "*/15 * * * *", 90),
-            ("6h", "*-*-* 00/6:00:00", "0 */6 * * *", 1800),
-            ("1d", "*-*-* 00:00:00", "0 0 * * *", 1800),
-            ("24h", "*-*-* 00:00:00", "0 0 * * *", 1800),
-            ("1w", "Mon *-*-* 00:00:00", "0 0 * * 1", 1800),
+        let every = |seconds| CalendarTiming::every(Duration::from_secs(seconds));
+        for (seconds, calendar, cron, jitter) in [
+            (15 * MINUTE, "*-*-* *:00/15:00", "*/15 * * * *", 90),
+            (6 * HOUR, "*-*-* 00/6:00:00", "0 */6 * * *", 1800),
+            (DAY, "*-*-* 00:00:00", "0 0 * * *", 1800),
+            (7 * DAY, "Mon *-*-* 00:00:00", "0 0 * * 1", 1800),
         ] {
-            let timing = CalendarTiming::parse_interval(text).expect("a rhythm");
+            let timing = every(seconds).expect("a rhythm");
             assert_eq!(timing.calendar, calendar);
-            assert_eq!(timing.cron.as_deref(), Some(cron));
-            assert_eq!(timing.jitter, jitter, "{text}");
+            assert_eq!(timing.cron, cron);
+            assert_eq!(timing.jitter, jitter, "{seconds}");
         }
 
-        for text in [
-            "", "h", "0h", "7h", "25m", "60m", "3d", "6", "6 h", "-6h", "é",
-        ] {
-            assert!(CalendarTiming::parse_interval(text).is_err(), "{text}");
+        for seconds in [0, 30, 7 * HOUR, 25 * MINUTE, 90 * MINUTE, 3 * DAY] {
+            assert!(every(seconds).is_err(), "{seconds}");
         }
     }
 }

@@ -104,17 +104,16 @@ pub fn units(
     .map(|(name, text)| SystemdUnit { name, text })
 }
 
-/// Returns a crontab line, with which the job itself waits for its random delay. Returns `None` if
-/// the job was configured with a calendar expression of systemd, which cron can't read.
-pub fn crontab(job: &ScheduledJob, program: &Path) -> Option<String> {
-    let cron = job.timing.cron.as_ref()?;
+/// Returns a crontab line, with which the job itself waits for its random delay.
+pub fn crontab(job: &ScheduledJob, program: &Path) -> String {
+    let cron = &job.timing.cron;
     let program = program.display().to_string().replace('\'', r"'\''");
     // cron reads an unescaped percent sign as a newline.
     let line = format!(
         "{cron} '{program}' backup schedule run {} --spread",
         job.name
     );
-    Some(format!("{}\n", line.replace('%', "\\%")))
+    format!("{}\n", line.replace('%', "\\%"))
 }
 
 #[cfg(test)]
@@ -126,13 +125,14 @@ mod tests {
     fn units_quote_what_they_hold() {
         let job = ScheduledJob {
             name: "b".to_owned(),
-            timing: CalendarTiming::parse_interval("6h").expect("a rhythm"),
+            timing: CalendarTiming::every(std::time::Duration::from_hours(6)).expect("a rhythm"),
             directory: "/srv/a b".into(),
             create: Vec::new(),
             drill: None,
             prune: None,
             metrics: None,
             ping: None,
+            ping_failure: None,
             key: None,
         };
         let program = Path::new("/opt/100%/kops run");
@@ -163,8 +163,8 @@ mod tests {
                 && timer.text.contains("OnCalendar=*-*-* 00/6:00:00")
         );
         assert_eq!(
-            crontab(&job, program).as_deref(),
-            Some("0 */6 * * * '/opt/100\\%/kops run' backup schedule run b --spread\n")
+            crontab(&job, program),
+            "0 */6 * * * '/opt/100\\%/kops run' backup schedule run b --spread\n"
         );
     }
 }
