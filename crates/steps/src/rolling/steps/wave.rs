@@ -182,6 +182,9 @@ async fn undo(wave: &NodeWave) -> Result<String, OperationError> {
             }
             Some(NodeProgress::Changed(why)) => {
                 stuck.push(target.host.as_str());
+                let why = why
+                    .strip_prefix(&format!("{}: ", target.host))
+                    .unwrap_or(why);
                 reasons.push(format!("{}: {why}", target.name));
             }
             Some(NodeProgress::Done) | None => {}
@@ -191,9 +194,13 @@ async fn undo(wave: &NodeWave) -> Result<String, OperationError> {
     if stuck.is_empty() {
         return Ok(released.join("; "));
     }
+    // The failure of the step already has the reason if the step has only this node.
+    let failed = match wave.targets.as_slice() {
+        [only] => only.name.clone(),
+        _ => reasons.join("; "),
+    };
     let failure = OperationError::new(format!(
-        "software may already have been changed on a node that then failed: {}",
-        reasons.join("; ")
+        "software may already have been changed on a node that then failed: {failed}"
     ));
     Err(rollout
         .change
@@ -444,7 +451,10 @@ mod tests {
             progress: Mutex::new(progress),
         };
 
-        wave.note_result("node5", &Err(OperationError::new("the disk is full")));
+        wave.note_result(
+            "node5",
+            &Err(OperationError::new("node5: the disk is full")),
+        );
 
         assert_eq!(
             undo(&wave).await.expect_err("a changed node").message,
