@@ -228,6 +228,8 @@ impl NodeSoftware<'_> {
             | ETCDCTL_SCRIPT => !self.is_control_plane,
             // Each holder of the virtual IP has its own priority and peers.
             KEEPALIVED_CONFIG => !self.is_control_plane,
+            // Debian's package lists its compiler options there. It is no setting.
+            "/etc/keepalived/keepalived.config-opts" => false,
             _ => {
                 !(self.is_control_plane
                     && [".srl", ".old", ".csr"]
