@@ -17,7 +17,7 @@ STATIC := $(shell uname -m)-unknown-linux-musl
 TEST_LABS := test-$(shell stat -c %i .)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup builders build programs release agents static dist book lab lab-built test test-full test-long chaos hostile root demo-build demo cast runbook lint bench clean-lab
+.PHONY: help setup builders build programs release agents static dist book lab lab-built test test-full test-long chaos hostile root demo-build demo cast lint bench clean-lab
 
 help:  ## this list
 	@sed -n 's/^\([a-z-]*\):.*  ## /\1|/p' Makefile | while IFS='|' read -r name text; do printf '  make %-10s %s\n' "$$name" "$$text"; done
@@ -70,7 +70,7 @@ dist:  ## the Linux files of a release, for x86_64 and ARM: target/dist
 	cd $(TARGET)/dist && sha256sum -- * >SHA256SUMS
 
 book: setup build  ## docs/ as a book, with a generated reference: target/book/index.html
-	@mkdir -p docs/reference && $(TARGET)/debug/kopsrun util man --markdown --to docs/reference
+	@mkdir -p docs/reference && $(TARGET)/debug/kopsrun util man --markdown --output-dir docs/reference
 	@mdbook build docs --dest-dir $(TARGET)/book
 
 lab: setup  ## what the machines of make test are made of: images, etcd, Kubernetes, containerd, packages (once)
@@ -123,10 +123,6 @@ cast: root $(DEMO_BUILD)  ## record the demo: docs/demo.cast for asciinema, docs
 	@[ -e $(TARGET)/demo.ok ] || { echo 'the demo failed: docs/ keeps the old recording'; exit 1; }
 	cp $(TARGET)/demo.cast docs/demo.cast
 	termtosvg render docs/demo.cast docs/demo.svg --template window_frame --min-frame-duration 200 --max-frame-duration 3000 --loop-delay 6000
-
-runbook: build  ## regenerate the example in docs/disaster-recovery.md: two of three real machines are destroyed and restored (as root, some minutes)
-	./lab/disaster >docs/disaster-recovery.md.new
-	mv docs/disaster-recovery.md.new docs/disaster-recovery.md
 
 lint: setup  ## formatting, clippy, licences, workflows
 	cargo fmt --all --check

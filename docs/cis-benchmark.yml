@@ -1,5 +1,5 @@
 # Variables for all hosts that give a kubeadm cluster the control-plane and kubelet flags of the CIS Kubernetes Benchmark (sections 1.2 to
-# 1.4, and 4.2). What is missing here, kubeadm sets already. It needs Kubernetes 1.32 or newer. Read docs/settings.md before you apply it.
+# 1.4, and 4.2). What is missing here, kubeadm sets already. It needs Kubernetes 1.32 or newer. Read docs/settings-reference.md before you apply it.
 kube_encrypt_secret_data: true
 
 kubeadm_cluster_configuration:

@@ -47,7 +47,8 @@ fn take_scheduled_snapshot(lab: &TestLab) {
         "backup schedule add nightly --every 6h --drill --print cron",
     );
     lab.bare(&["backup", "schedule", "run", "nightly"])
-        .says(0, &["VERIFIED", &format!("API server {OLD} read")]);
+        .says(0, &["VERIFIED", &format!("API server {OLD} read")])
+        .is_shown_in("backups.md", "kopsrun backup schedule run etcd-backup");
 }
 
 /// It needs a verified backup, and takes the scheduled one.
@@ -55,8 +56,14 @@ fn upgrade_with_limit(cluster: &KubeCluster) {
     let lab = &cluster.0;
     crate::upgrade::provide_new_version(lab);
     let limit = "--limit kube_control_plane,node4";
-    run(lab, &format!("upgrade --to {NEW} --yes --soak 0 {limit}"))
-        .says(0, &["runs on 4 nodes, all healthy"]);
+    run(lab, &format!("upgrade --to {NEW} --plan {limit}")).is_shown_in(
+        "upgrades.md",
+        "kopsrun upgrade --to 1.34.3 -i inventory.yml --limit kube_control_plane,node4 --plan",
+    );
+    run(lab, &format!("upgrade --to {NEW} --yes --soak 0 {limit}")).is_shown_in(
+        "upgrades.md",
+        "kopsrun upgrade --to 1.34.3 -i inventory.yml --limit kube_control_plane,node4 --yes",
+    );
     assert_eq!(cluster.kubelets(), [NEW, NEW, NEW, NEW, OLD, OLD].join(" "));
     for plane in PLANES {
         let version = lab.sh(plane, "curl -fsk https://127.0.0.1:6443/version");
@@ -113,6 +120,10 @@ fn patch_and_reboot(lab: &TestLab, host: &str) {
     run(
         lab,
         &format!("patch --security --yes --soak=0 --skip-check=backup --limit {host}"),
+    )
+    .is_shown_in(
+        "patching.md",
+        "kopsrun patch -i inventory.yml --security --limit node7 --yes",
     );
     let versions = lab.sh(host, "dpkg-query -Wf '${Version}' linux-image-lab tool");
     assert_eq!(versions, "21", "only security updates");
@@ -155,7 +166,9 @@ fn empty_machines_become_a_cluster_that_is_rebuilt_after_a_fire() {
     lab.sh("node2", LOOK_LIKE_A_CONTROL_PLANE);
     // The set holds an alarm, which must not stop the writes of the new cluster.
     change_alarm(&lab, "ACTIVATE");
-    let taken = run(&lab, "backup create").text();
+    let taken = run(&lab, "backup create")
+        .is_shown_in("backups.md", "kopsrun backup create -i inventory.yml")
+        .text();
     change_alarm(&lab, "DEACTIVATE");
     assert!(!taken.contains("audit-policy-file"), "{taken}");
     assert!(!taken.contains("INCOMPLETE"), "{taken}");

@@ -69,7 +69,11 @@ fn kubekey_never_runs_its_scheduled_backup() {
     .says(4, &["a scheduled job won't have AWS_PROFILE"]);
     well("mkdir /srv/sets");
     host(&format!("{add} --every 6h --store /srv/sets"))
-        .says(0, &["kopsrun-etcd-backup.timer is installed"]);
+        .says(0, &["kopsrun-etcd-backup.timer is installed"])
+        .is_shown_in(
+            "backups.md",
+            "kopsrun backup schedule add etcd-backup -i inventory.yml --every 6h --drill --keep last=4,daily=14",
+        );
     assert!(well("systemctl list-timers --no-pager").contains("kopsrun-etcd-backup.timer"));
     host(&format!("{add} --every 1h --print cron")).says(4, &["would change what the timer"]);
     host("systemd-analyze verify /etc/systemd/system/kopsrun-etcd-backup.*").says(0, &[]);
@@ -117,6 +121,7 @@ fn kubekey_never_runs_its_scheduled_backup() {
         well("cat /var/lib/metrics/kopsrun.prom")
             .contains("kopsrun_schedule_failures{schedule=\"etcd-backup\"} 2\n")
     );
+    host("kopsrun backup schedule list").is_shown_in("backups.md", "kopsrun backup schedule list");
     wait_for_alerts(&lab, &["ScheduleFails firing"]);
     well(
         "sed -i -E 's/(\"succeeded\": \")[0-9]{4}/\\12020/' /root/.local/state/kopsrun/schedules/etcd-backup.history",
