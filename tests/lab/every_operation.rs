@@ -79,14 +79,20 @@ fn workers_are_replaced_added_patched_healed_and_removed() {
         let lab = &cluster.0;
         run_case!(replace_dead_worker(cluster));
         ClusterCheck::new(cluster, &["node1"], &ONE_PLANE).assert_healthy("a worker's replacement");
+        lab.kopsrun(&["doctor"])
+            .is_shown_in("loss-forecast.md", "kopsrun doctor -i inventory.yml");
 
         arrange(lab, &["node1"], &["node4", "node5", "node6", "node7"], &[]);
-        run(lab, "add-node node7 --yes");
+        run(lab, "add-node node7 --yes")
+            .is_shown_in("nodes.md", "kopsrun add-node node7 -i inventory.yml --yes");
         run_case!(patch_and_reboot(lab, "node7"));
         run_case!(crate::healing::a_stopped_kubelet_is_started(
             cluster, "node7"
         ));
-        run(lab, "node drain node5 --yes");
+        run(lab, "node drain node5 --yes").is_shown_in(
+            "nodes.md",
+            "kopsrun node drain node5 -i inventory.yml --yes",
+        );
         assert_eq!(
             (cluster.cordoned("node5"), cluster.pods_on("node5")),
             (true, 0)
@@ -95,7 +101,10 @@ fn workers_are_replaced_added_patched_healed_and_removed() {
             cluster, "node5"
         ));
         run(lab, "node uncordon node5");
-        run(lab, "remove-node node6 --yes");
+        run(lab, "remove-node node6 --yes").is_shown_in(
+            "nodes.md",
+            "kopsrun remove-node node6 -i inventory.yml --yes",
+        );
         ClusterCheck::new(cluster, &["node1"], &["node1", "node4", "node5", "node7"])
             .assert_healthy("an addition, a patch, healing, a drain and a removal");
     });
@@ -154,13 +163,18 @@ fn empty_machines_become_a_cluster_that_is_rebuilt_after_a_fire() {
         &lab,
         "bundle --host node2 --output-dir bundles --image lab/idle:1",
     );
-    run(&lab, "apply --yes");
+    run(&lab, "apply --yes").is_shown_in("apply.md", "kopsrun apply -i inventory.yml --yes");
     check.assert_healthy("apply");
     crate::settings::settings_are_compared_and_one_is_changed(&lab);
 
     kubectl("create secret generic card --from-literal=pin=before-the-fire");
     kubectl("delete secret card");
-    run(&lab, "restore objects --deleted secret/card --yes").says(0, &["restored 1 object"]);
+    run(&lab, "restore objects --deleted secret/card --yes")
+        .says(0, &["restored 1 object"])
+        .is_shown_in(
+            "undo-deletion.md",
+            "kopsrun restore objects --deleted secret/card -i inventory.yml --yes",
+        );
     let authority = lab.sh("node1", "cat /etc/kubernetes/pki/ca.crt");
     // Root on the worker makes it look like a control plane with other keys.
     lab.sh("node2", LOOK_LIKE_A_CONTROL_PLANE);
@@ -186,7 +200,7 @@ fn empty_machines_become_a_cluster_that_is_rebuilt_after_a_fire() {
         crate::bundle::cut_off(&lab, host);
     }
     let keys = "--accept-new-host-key=node1 --accept-new-host-key=node2";
-    run(&lab, &format!("rebuild {set} --yes {keys}")).says(0, &["the cluster is back"]);
+    run(&lab, &format!("rebuild {set} --yes {keys}")).says(0, &["the cluster is back"]).is_shown_in("rebuild.md", "kopsrun rebuild SET -i inventory.yml --accept-new-host-key node1 --accept-new-host-key node2 --yes");
     let pin = kubectl("get secret card -o go-template={{.data.pin|base64decode}}");
     assert_eq!(pin, "before-the-fire");
     assert_eq!(

@@ -282,6 +282,10 @@ fn two_of_three_machines_are_new_and_empty(lab: &TestLab) {
     lab.run(&["kubectl", "create", "configmap", "in-no-backup"]);
     lab.etcdctl("node2", &["get", "health"]);
     lab.run(&["replace", "node1", "node3"]);
+    lab.kopsrun(&["etcd", "status"]).is_shown_in(
+        "disaster-recovery.md",
+        "kopsrun etcd status -i inventory.yml",
+    );
     let recover = [
         "recover",
         "--yes",
@@ -289,7 +293,7 @@ fn two_of_three_machines_are_new_and_empty(lab: &TestLab) {
         "--accept-new-host-key=node3",
     ];
     lab.kopsrun(&recover)
-        .says(0, &["the data on node2", "3 of 3 voters are healthy"]);
+        .says(0, &["the data on node2", "3 of 3 voters are healthy"]).is_shown_in("disaster-recovery.md", "kopsrun recover -i inventory.yml --accept-new-host-key node1 --accept-new-host-key node3 --yes");
     ClusterCheck::of(lab, &HOSTS[..3], &HOSTS)
         .with_known_fault(STORED_LEARNER)
         .assert_healthy("a recovery");

@@ -133,6 +133,10 @@ fn a_budget_that_allows_nothing_is_named(cluster: &KubeCluster) {
                 "PodDisruptionBudget web-budget of Deployment default/web blocks the eviction",
                 "is uncordoned",
             ],
+        )
+        .is_shown_in(
+            "troubleshooting.md",
+            "kopsrun node drain node4 -i inventory.yml --drain-timeout 2s --yes",
         );
     assert!(!cluster.cordoned(node));
     assert_eq!(cluster.pods_on(node), before);

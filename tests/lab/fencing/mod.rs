@@ -149,7 +149,12 @@ fn read_write_time(lab: &TestLab, host: &str, file: &str) -> String {
 pub fn running_node_is_fenced_and_comes_back(cluster: &KubeCluster, host: &str) {
     let emulators = BmcEmulators::start(cluster);
     emulators.declare_redfish(&cluster.0, host, host);
-    run_line(&cluster.0, &format!("node fence {host} --yes")).says(0, &["its UUID matches"]);
+    run_line(&cluster.0, &format!("node fence {host} --yes"))
+        .says(0, &["its UUID matches"])
+        .is_shown_in(
+            "nodes.md",
+            "kopsrun node fence node5 -i inventory.yml --yes",
+        );
     assert_eq!(read_fencing(cluster, host), (true, true));
     run_line(&cluster.0, &format!("node unfence {host} --yes")).says(0, &[]);
     assert_eq!(read_fencing(cluster, host), (false, false));

@@ -160,6 +160,21 @@ pub fn a_stopped_kubelet_is_started(cluster: &KubeCluster, node: &str) {
     );
     cluster.0.sh(node, "systemctl stop kubelet");
     crate::nodes::falls_silent(cluster, node);
+
+    let page = include_str!("../../../docs/healing.md");
+    let example = page
+        .split("```yaml\n")
+        .nth(1)
+        .and_then(|rest| rest.split("```").next());
+    cluster.0.write("heal.yml", example.expect("an example"));
+    cluster
+        .0
+        .kopsrun(&["heal", "--config", "heal.yml", "--plan"])
+        .is_shown_in(
+            "healing.md",
+            "kopsrun heal --config heal.yml -i inventory.yml --plan",
+        );
+
     let daemon = HealDaemon::start(cluster, "kubelet", &settings);
     cluster.until("the kubelet runs", || {
         cluster.0.sh(node, "systemctl is-active kubelet; exit 0") == "active"

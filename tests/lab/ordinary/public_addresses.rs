@@ -197,6 +197,10 @@ fn dead_nodes_are_replaced_without_their_addresses_in_the_inventory() {
     lab.kopsrun(&["upgrade", "--to", "1.34.9", "--plan"])
         .says(5, &["no checksums of Kubernetes v1.34.9", "v1.34.5"]);
     lab.kopsrun(&["upgrade", "--to", "1.34", "--plan"])
-        .says(0, &["v1.34.5"]);
+        .says(0, &["v1.34.5"])
+        .is_shown_in(
+            "upgrade-kubespray.md",
+            "kopsrun upgrade --to 1.34 -i inventory/mycluster/inventory.ini --plan",
+        );
     assert!(!lab.home().join("mycluster/credentials").exists());
 }

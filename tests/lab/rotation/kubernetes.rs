@@ -118,7 +118,11 @@ fn rotate_keys(cluster: &KubeCluster, with_kills: bool) {
         if with_kills {
             kill_in_each_step(&cluster.0, &ROTATE);
         }
-        run_shown(&cluster.0, &ROTATE, &[]).says(0, &["STILL WORK"]);
+        let ran = run_shown(&cluster.0, &ROTATE, &[]);
+        ran.says(0, &["STILL WORK"]);
+        if !with_kills {
+            ran.is_shown_in("rotation.md", "kopsrun certs rotate -i inventory.yml --yes");
+        }
     });
 }
 
@@ -137,7 +141,14 @@ fn commit_keys(cluster: &KubeCluster, with_kills: bool) {
         if with_kills {
             kill_in_each_step(lab, &COMMIT);
         }
-        assert_proven(&run_shown(lab, &COMMIT, &[]), "old");
+        let ran = run_shown(lab, &COMMIT, &[]);
+        assert_proven(&ran, "old");
+        if !with_kills {
+            ran.is_shown_in(
+                "rotation.md",
+                "kopsrun certs rotate -i inventory.yml --commit --yes",
+            );
+        }
     });
     assert_old_keys_are_dead(cluster);
     assert_reader_never_failed(cluster);

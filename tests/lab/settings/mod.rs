@@ -93,7 +93,8 @@ fn audit_logging_is_turned_on_and_survives_an_upgrade() {
     let lacks =
         "node1, node2, node3: kube-apiserver lacks --audit-log-path=/var/log/audit/kube.log";
     lab.kopsrun(&["apply", "--plan"])
-        .says(2, &[lacks, "the ConfigMap kubeadm-config lacks"]);
+        .says(2, &[lacks, "the ConfigMap kubeadm-config lacks"])
+        .is_shown_in("settings.md", "kopsrun apply -i inventory.yml --plan");
     lab.kopsrun(&["apply", "--yes"])
         .says(5, &["no verified backup"]);
     let mut moments = vec![("step_started", "configure-node2", 4000)];
@@ -250,7 +251,9 @@ pub fn settings_are_compared_and_one_is_changed(lab: &TestLab) {
         "host_vars/node2/kubelet.yml",
         "kubelet_configuration: {maxPods: 150}",
     );
-    apply(lab, &[]).says(0, &["node2: the kubelet lacks maxPods: 150", MATCHES]);
+    apply(lab, &[])
+        .says(0, &["node2: the kubelet lacks maxPods: 150", MATCHES])
+        .is_shown_in("settings.md", "kopsrun apply -i inventory.yml --yes");
     let capacity = [
         "kubectl",
         "get",
@@ -260,6 +263,7 @@ pub fn settings_are_compared_and_one_is_changed(lab: &TestLab) {
     ];
     assert_eq!(lab.patiently(&capacity), "110 150");
     lab.succeed(&["secrets", "status"])
-        .says(0, &["all Secrets are encrypted"]);
+        .says(0, &["all Secrets are encrypted"])
+        .is_shown_in("rotation.md", "kopsrun secrets status -i inventory.yml");
     std::fs::remove_file(own).expect("removed");
 }

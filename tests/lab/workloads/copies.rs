@@ -101,7 +101,12 @@ fn a_volume_that_rebuilds_holds_the_next_node() {
     run(lab, "remove-node node4 --yes").says(5, &["last copy of shop/db", "--abandon-volumes"]);
     run(lab, "node drain node4 --plan").says(0, &["DOWNTIME: shop/db: 1 of 2 copies"]);
     write_volume(&cluster, None, 0);
-    run(lab, "remove-node node4 --plan").says(0, &["shop/db: 2 copies, 1 without node4"]);
+    run(lab, "remove-node node4 --plan")
+        .says(0, &["shop/db: 2 copies, 1 without node4"])
+        .is_shown_in(
+            "application-data.md",
+            "kopsrun remove-node node4 -i inventory.yml --plan",
+        );
 
     let first = format!("{PATCH} --package=tool");
     let mut patch = lab.start(&first.split(' ').collect::<Vec<_>>());
