@@ -90,7 +90,9 @@ pub(super) fn recognise(inspection: HostInspection) -> (MachineModel, BTreeSet<S
             .container
             .as_ref()
             .is_some_and(|container| container.pod_uid.contains('-'));
-        let is_server = config::find_program(&process.argv, &process.program).is_some();
+        // kopsrun itself asks programs for their version, also while it inspects the machine.
+        let is_server = config::find_program(&process.argv, &process.program).is_some()
+            && !process.argv.iter().any(|word| word == "--version");
         process.has_host_network
             && process.uid < FIRST_LOGIN_UID
             && is_server

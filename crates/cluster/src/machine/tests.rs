@@ -223,6 +223,11 @@ fn unsupervised_etcd_counts_as_running() {
 }
 
 #[test]
+fn etcd_that_prints_its_version_does_not_count_as_running() {
+    assert!(!read_host(&[], vec![etcd_process(7, &["--version"])]).may_run());
+}
+
+#[test]
 fn stray_process_and_specifier_are_obstacles_but_start_script_is_not() {
     let reasons = |unit: &str, processes| {
         let member = read_host(&[(UNIT, unit), ("/e", URLS)], processes).member;
