@@ -457,11 +457,11 @@ mod tests {
         assert_eq!(
             reported,
             [
-                "06 isolate the node: Ready: Ready is Unknown",
-                "06 restart kubelet: Ready: Ready is Unknown",
-                "08 notify operators: Ready: Ready is Unknown",
+                "06 isolate the node: Ready is Unknown",
+                "06 restart kubelet: Ready is Unknown",
+                "08 notify operators: Ready is Unknown",
                 "08 needs manual action: no remediation step is left to try",
-                "13 return the node to service: Ready: Ready is Unknown",
+                "13 return the node to service: Ready is Unknown",
             ]
         );
 

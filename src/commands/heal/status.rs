@@ -318,10 +318,11 @@ fn draw(found: &Found, now: Timestamp) -> ReportText {
             IncidentPhase::NeedsHuman { why } => {
                 (LineTone::Bad, format!("NEEDS MANUAL ACTION: {why}"))
             }
-            phase if record.well.is_some() => {
-                (LineTone::Good, format!("{}, healthy again", phase.name()))
-            }
-            phase => (LineTone::ATTENTION, phase.name().to_owned()),
+            phase if record.well.is_some() => (
+                LineTone::Good,
+                format!("{}, healthy again", phase.describe()),
+            ),
+            phase => (LineTone::ATTENTION, phase.describe().to_owned()),
         };
         let since = record.since.strftime("%F %T").to_string();
         table.row([
@@ -356,7 +357,7 @@ mod tests {
         }];
         let record = NodeIncident {
             rule: "workers".to_owned(),
-            why: "Ready: Ready is Unknown (NodeStatusUnknown)".to_owned(),
+            why: "Ready is Unknown (NodeStatusUnknown)".to_owned(),
             since: "2026-12-18T02:41:00Z".parse().expect("a time"),
             phase: IncidentPhase::NeedsHuman {
                 why: "no remediation step is left to try".to_owned(),
@@ -380,7 +381,7 @@ mod tests {
         PAUSED        healing is paused for node7 until 2026-12-18 05:00:00 UTC (alice: I debug it)
 
         NODE   STATE                                                    SINCE (UTC)          RULE     WHY
-        node4  NEEDS MANUAL ACTION: no remediation step is left to try  2026-12-18 02:41:00  workers  Ready: Ready is Unknown (NodeStatusUnknown)
+        node4  NEEDS MANUAL ACTION: no remediation step is left to try  2026-12-18 02:41:00  workers  Ready is Unknown (NodeStatusUnknown)
         ");
     }
 }

@@ -68,6 +68,10 @@ pub fn diagnose(observation: &NodeObservation) -> Diagnosis {
             .iter()
             .filter(|f| wanted(&f.look, f.ripe));
         let words = matching.filter_map(|finding| match &finding.look {
+            // A check of a condition or of a unit is named after it, and so is its reason.
+            CheckResult::Bad(why) if why.starts_with(&format!("{} ", finding.check)) => {
+                Some(why.clone())
+            }
             CheckResult::Bad(why) | CheckResult::Broken(why) => {
                 Some(format!("{}: {why}", finding.check))
             }

@@ -73,7 +73,20 @@ impl IncidentPhase {
         )
     }
 
-    /// Returns the name of the phase in metrics and messages.
+    /// Returns the phase in words for people.
+    pub fn describe(&self) -> &'static str {
+        match self {
+            Self::Isolating => "isolating the node",
+            Self::Climbing { .. } => "waiting for the next step",
+            Self::Acting { .. } => "running a step",
+            Self::Verifying { .. } => "verifying the last step",
+            Self::Undoing => "returning the node to service",
+            Self::NeedsHuman { .. } => "needs manual action",
+            Self::Vetoed => "vetoed: an operator has uncordoned the node",
+        }
+    }
+
+    /// Returns the name of the phase in metrics.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Isolating => "isolating",
