@@ -107,6 +107,10 @@ const OPTIONS: &[(&str, &str)] = &[
 /// The spellings of a preview. A command that has one accepts all of them.
 const PREVIEWS: [&str; 3] = ["--plan", "--dry-run", "--check"];
 
+/// The options with which people expect one backup to repeat.
+const SCHEDULES: [&str; 4] = ["--schedule", "--cron", "--every", "--interval"];
+const SCHEDULE_ANSWER: &str = "backup schedule add etcd-backup --every 6h --drill";
+
 /// Puts the right command or option into `error`, if `words` is a known guess. `words` is the
 /// command line after [`super::command_line::normalize`], and `typed` that before it.
 pub(super) fn add_tip(
@@ -115,25 +119,28 @@ pub(super) fn add_tip(
     words: &[OsString],
     error: &mut Error,
 ) {
-    let tip = match error.kind() {
+    let tips = match error.kind() {
         ErrorKind::InvalidSubcommand | ErrorKind::UnknownArgument | ErrorKind::ArgumentConflict => {
-            correct_command(typed).or_else(|| correct_option(grammar, words, error))
+            match correct_command(typed) {
+                Some(line) => describe_correction(grammar, &line),
+                None => correct_option(grammar, words, error).into_iter().collect(),
+            }
         }
-        _ => None,
+        _ => Vec::new(),
     };
 
-    if let Some(tip) = tip {
+    if !tips.is_empty() {
         error.remove(ContextKind::SuggestedSubcommand);
         error.remove(ContextKind::SuggestedArg);
         error.insert(
             ContextKind::Suggested,
-            ContextValue::StyledStrs(vec![tip.into()]),
+            ContextValue::StyledStrs(tips.into_iter().map(Into::into).collect()),
         );
     }
 }
 
-/// Returns the tip with the whole corrected command line, or `None` if its command is no known guess.
-fn correct_command(typed: &[OsString]) -> Option<String> {
+/// Returns the whole corrected command line, or `None` if its command is no known guess.
+fn correct_command(typed: &[OsString]) -> Option<Vec<String>> {
     let words: Vec<_> = typed
         .iter()
         .skip(1)
@@ -148,12 +155,27 @@ fn correct_command(typed: &[OsString]) -> Option<String> {
 
     COMMANDS.iter().find_map(|(guess, answer)| {
         let (first, rest) = words.split_at_checked(guess.split(' ').count())?;
-        let rest = rest.iter().chain(before);
-        let rest: String = rest
-            .flat_map(|word| [" ".to_owned(), quote(word)])
-            .collect();
-        (first.join(" ") == *guess).then(|| format!("use: kopsrun {answer}{rest}"))
+        let rest = rest.iter().chain(before).map(AsRef::as_ref);
+        let line = ["kopsrun"].into_iter().chain(answer.split(' ')).chain(rest);
+        (first.join(" ") == *guess).then(|| line.map(str::to_owned).collect())
     })
+}
+
+/// Returns the tip with the corrected line. If that line has an option of the other tool, a second
+/// tip says so, because the first alone would lead to the next error.
+fn describe_correction(grammar: &Command, line: &[String]) -> Vec<String> {
+    let quoted: Vec<_> = line.iter().map(|word| quote(word)).collect();
+    let mut tips = vec![format!("use: {}", quoted.join(" "))];
+
+    let words = super::command_line::normalize(grammar, line.iter().map(OsString::from));
+    if let Err(next) = grammar.clone().try_get_matches_from(&words)
+        && next.kind() == ErrorKind::UnknownArgument
+        && let Some(unknown) = next.get(ContextKind::InvalidArg)
+    {
+        tips.push(format!("but that command does not take '{unknown}'"));
+        tips.extend(correct_option(grammar, &words, &next));
+    }
+    tips
 }
 
 /// Returns the tip for an unknown option, or `None` if it is no known guess.
@@ -177,6 +199,11 @@ fn correct_option(grammar: &Command, words: &[OsString], error: &Error) -> Optio
     }
     if unknown == "--ignore-daemonsets" && has_option("drain-timeout") {
         return Some("DaemonSet pods always stay: leave this option out".to_owned());
+    }
+    if command.get_name() == "create" && SCHEDULES.contains(&unknown.as_str()) {
+        return Some(format!(
+            "for regular backups, use: kopsrun {SCHEDULE_ANSWER}"
+        ));
     }
     if super::values::parse_version(unknown).is_ok() && has_option("to") {
         return Some(format!("use: --to {unknown}"));
@@ -239,6 +266,14 @@ mod tests {
                 "use: kopsrun replace-node node4 -i a",
             ),
             ("-i a drain node4", "use: kopsrun node drain node4 -i a"),
+            (
+                "drain node4 --ignore-daemonsets",
+                "DaemonSet pods always stay",
+            ),
+            (
+                "etcd backup --schedule daily",
+                "for regular backups, use: kopsrun backup schedule add",
+            ),
             ("upgrade 1.35", "use: --to 1.35"),
             ("upgrade --version 1.35", "use: --to VERSION"),
             ("patch node4", "to select hosts, use: --limit node4"),

@@ -66,9 +66,9 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-/// Repair Kubernetes clusters over SSH and run playbooks
+/// Repair, back up and upgrade Kubernetes clusters over SSH
 ///
-/// kopsrun replaces nodes and etcd members, takes and restores backups, and runs Ansible playbooks.
+/// kopsrun replaces nodes and etcd members, takes and restores backups, upgrades and patches, and runs Ansible playbooks.
 #[derive(Debug, Parser)]
 #[command(
     name = "kopsrun",

@@ -50,7 +50,7 @@ pub(super) struct RestoreEtcdArgs {
     /// The binaries are used for machines that do not have them. Before etcd 3.5, etcdctl is needed instead of etcdutl.
     #[arg(long, value_name = "DIR", env = "KOPSRUN_ETCD_PROGRAMS")]
     programs: Option<PathBuf>,
-    /// Set a cluster that has quorum back to the backup
+    /// Restore although etcd has quorum: all later writes will be lost
     #[arg(long)]
     rollback: bool,
     /// Delete the old etcd data that restores have moved aside (this can't be undone)

@@ -80,9 +80,9 @@ struct AddScheduleArgs {
     /// Request this URL after each failed run
     #[arg(long, value_name = "URL")]
     ping_failure: Option<String>,
-    /// Print systemd units, a crontab line or a Kubernetes CronJob
+    /// Save the job, and print what starts it instead of installing a timer
     ///
-    /// Nothing is installed, but the job is saved.
+    /// That is systemd units, a crontab line or a Kubernetes CronJob.
     #[arg(long, value_enum, value_name = "WHAT")]
     print: Option<PrintFormat>,
     /// With --print kubernetes: the container image that has kopsrun
