@@ -96,13 +96,15 @@ fn begin(
     context: &CommandContext,
 ) -> Result<RecordedRun, CliFailure> {
     let sources = context.named_sources(&operation.hosts);
-    run_record::create(
-        verb,
-        &context.command_line,
-        &sources,
-        &operation.records,
-        context,
-    )
+    // `backup create` also starts a drill and a prune. Its arguments are not theirs.
+    let typed = context.command_line.first();
+    let is_part = verb != "backup create" && typed.is_some_and(|word| word == "create");
+    let arguments = if is_part {
+        &[]
+    } else {
+        &context.command_line[..]
+    };
+    run_record::create(verb, arguments, &sources, &operation.records, context)
 }
 
 /// Name of the file in the run record that holds the path of the backup set that the run created.
