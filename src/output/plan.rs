@@ -103,6 +103,7 @@ mod tests {
             done: false,
             point_of_no_return,
             tolerance,
+            hosts: Vec::new(),
         };
         let after = |learners| QuorumTolerance {
             voters: 2,

@@ -202,6 +202,11 @@ pub enum RunEvent {
         hints: Vec<String>,
         duration: f64,
     },
+    /// A node of a rollout has entered a phase. The step is the one that is running.
+    NodePhase {
+        host: String,
+        phase: RolloutPhase,
+    },
     UndoStarted {
         step: String,
         title: String,
@@ -345,6 +350,24 @@ pub struct PlannedStep {
     /// The failure tolerance after the step. It is `None` if the step doesn't affect etcd members.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tolerance: Option<QuorumTolerance>,
+    /// The hosts that this step of a rollout takes out of service. Other steps have none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hosts: Vec<String>,
+}
+
+/// The phases of one node in a rollout, in their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RolloutPhase {
+    Drain,
+    /// The software or the settings change. A reboot is a part of this.
+    Change,
+    /// The node must become healthy, and run a test pod.
+    Verify,
+    /// The node is in service again, and is watched for the time of `--soak`.
+    Soak,
+    Done,
+    Failed,
 }
 
 /// An etcd cluster's quorum and failure tolerance.

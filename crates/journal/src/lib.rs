@@ -22,8 +22,8 @@ mod tests;
 
 pub use event::{
     AsyncPollState, DelegateHost, EventRecord, EventSink, HintCommand, HostRecap, MessageLevel,
-    NO_HOSTS, NO_MORE_HOSTS, NullSink, PlannedStep, QuorumTolerance, ResultDetail, RunEnd,
-    RunEvent, StepOutcome, TaskStatus,
+    NO_HOSTS, NO_MORE_HOSTS, NullSink, PlannedStep, QuorumTolerance, ResultDetail, RolloutPhase,
+    RunEnd, RunEvent, StepOutcome, TaskStatus,
 };
 pub use load::{
     LoadError, RunState, RunSummary, alive, find, find_outermost, is_dead, is_name, list, list_old,

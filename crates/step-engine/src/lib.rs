@@ -146,7 +146,7 @@ impl From<BackupError> for OperationError {
                 Self::new(error.to_string()).hint(hint)
             }
             BackupError::Damaged { .. } => Self::new(error.to_string())
-                .hint(suggest_command("choose another set with --set NAME; to list them", "kopsrun backup list")),
+                .hint(suggest_command("choose another set", "kopsrun backup list")),
             BackupError::Store { denied: true, .. } => Self::new(error.to_string()).hint(
                 "S3 credentials are read from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or ~/.aws/credentials (?profile=NAME)",
             ),
@@ -190,6 +190,11 @@ pub trait OperationStep: Send + Sync {
         false
     }
 
+    /// Returns the hosts that the step takes out of service, if it is a step of a rollout.
+    fn hosts(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     fn check(&self) -> LocalBoxFuture<'_, Result<StepCheck, OperationError>>;
 
     /// Makes the change. A success counts only when `check` confirms it. A failure always counts,
@@ -215,6 +220,7 @@ pub fn planned_step(step: &dyn OperationStep) -> PlannedStep {
         done: false,
         point_of_no_return: step.point_of_no_return(),
         tolerance: None,
+        hosts: step.hosts(),
     }
 }
 

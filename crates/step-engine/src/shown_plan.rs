@@ -15,13 +15,28 @@ pub fn require_same_steps(
     shown: &str,
     steps: &[PlannedStep],
 ) -> Result<(), OperationError> {
+    require_shown(runs, shown, |_, then| open_steps(then) == open_steps(steps))
+}
+
+/// Refuses unless the run `shown` has a plan with this title. The title of a recovery names all its
+/// actions, of which only the first has steps.
+pub fn require_same_title(runs: &Path, shown: &str, title: &str) -> Result<(), OperationError> {
+    require_shown(runs, shown, |then, _| then == title)
+}
+
+/// `is_meant` gets the title and the steps of each plan that was shown.
+fn require_shown(
+    runs: &Path,
+    shown: &str,
+    is_meant: impl Fn(&str, &[PlannedStep]) -> bool,
+) -> Result<(), OperationError> {
     let (meta, records) = kopsrun_journal::open(runs, shown).map_err(|error| {
         OperationError::new(format!("the plan that was shown can't be read: {error}"))
     })?;
 
     // Compare the id, because the alias `last` would resolve to the current run.
     let is_same = meta.id == shown && records.iter().any(|record| {
-        matches!(&record.event, RunEvent::Plan { steps: then, .. } if open_steps(then) == open_steps(steps))
+        matches!(&record.event, RunEvent::Plan { title, steps, .. } if is_meant(title, steps))
     });
     if is_same {
         Ok(())
@@ -56,6 +71,7 @@ mod tests {
             done: false,
             point_of_no_return: false,
             tolerance: None,
+            hosts: Vec::new(),
         }
     }
 
@@ -77,6 +93,8 @@ mod tests {
         assert!(allows(std::slice::from_ref(&drain)));
         assert!(!allows(&[drain, step("Remove etcd member node4", "")]));
         assert!(!allows(&[]));
+        assert!(require_same_title(runs.path(), run.id(), "Remove node4").is_ok());
+        assert!(require_same_title(runs.path(), run.id(), "Remove node5").is_err());
 
         let refuse = |id: &str| {
             require_same_steps(runs.path(), id, &[])

@@ -62,6 +62,7 @@ impl<C: Send + Sync + 'static> StepDefinition<C> {
             done: false,
             point_of_no_return: false,
             tolerance: None,
+            hosts: Vec::new(),
         };
         Self {
             planned,
@@ -80,6 +81,12 @@ impl<C: Send + Sync + 'static> StepDefinition<C> {
     /// Sets the description of the step that the plan shows.
     pub fn sentence(mut self, sentence: impl Into<String>) -> Self {
         self.planned.sentence = sentence.into();
+        self
+    }
+
+    /// Names the hosts that this step of a rollout takes out of service.
+    pub fn hosts(mut self, hosts: Vec<String>) -> Self {
+        self.planned.hosts = hosts;
         self
     }
 
@@ -130,6 +137,10 @@ impl<C: Send + Sync> OperationStep for BoundStep<C> {
 
     fn point_of_no_return(&self) -> bool {
         self.0.planned.point_of_no_return
+    }
+
+    fn hosts(&self) -> Vec<String> {
+        self.0.planned.hosts.clone()
     }
 
     fn check(&self) -> LocalBoxFuture<'_, Result<StepCheck, OperationError>> {

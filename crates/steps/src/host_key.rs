@@ -101,6 +101,7 @@ impl UnconfirmedKey {
             done: false,
             point_of_no_return: false,
             tolerance: None,
+            hosts: Vec::new(),
         };
         PlanPart {
             notes,

@@ -514,6 +514,7 @@ pub async fn report_joined(site: &ClusterSite, hosts: &[String], subject: &str) 
 pub fn is_about_health(hint: &OperatorHint) -> bool {
     [advise_comparing(), advise_on_outage()].contains(hint)
         || hint.contains(" pods Ready: ")
+        || hint.contains("not Ready yet: ")
         || hint.contains(STOPPED_EARLIER)
 }
 

@@ -83,6 +83,7 @@ impl ApplyAction {
             done: false,
             point_of_no_return: self.kind == DifferenceKind::Remove,
             tolerance: self.voters.map(membership::tolerance),
+            hosts: Vec::new(),
         }
     }
 }

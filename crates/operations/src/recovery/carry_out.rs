@@ -22,10 +22,10 @@ use kopsrun_facts::{addresses, controllers, node};
 use kopsrun_journal::{EventSink, NullSink, RunEnd, RunEvent, RunState};
 use kopsrun_state::{ClusterState, StateReader};
 use kopsrun_step_engine::PlanImpact;
-use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
+use kopsrun_step_engine::hint::{OperatorHint, deduplicate_hints, suggest_command};
 use kopsrun_step_engine::intents::read_intent;
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
-use kopsrun_step_engine::{OperationError, RunContext, WaitControl, groups};
+use kopsrun_step_engine::{OperationError, RunContext, WaitControl, groups, shown_plan};
 use kopsrun_steps::members::MemberChange;
 use kopsrun_steps::{drain, outcome, supervise};
 use std::collections::BTreeMap;
@@ -133,7 +133,15 @@ impl RecoverOptions {
                 let plan = cx.read_before_steps(assessment).await?;
                 show_assessment(cx, &plan)?;
                 match plan.actions.first() {
-                    Some(action) => action.clone(),
+                    Some(action) => {
+                        if let Some(shown) = &cx.site.shown_plan
+                            && !has_begun
+                        {
+                            let title = describe_actions(&plan);
+                            shown_plan::require_same_title(&cx.site.runs, shown, &title)?;
+                        }
+                        action.clone()
+                    }
                     None => {
                         let has_changed = has_begun || !done.actions.is_empty();
                         return Ok(Box::pin(report_end(cx, plan, &self.fenced, has_changed)).await);
@@ -160,7 +168,11 @@ impl RecoverOptions {
             if replaces_data {
                 Box::pin(self.fence_unreachable(cx)).await?;
             }
-            let report = self.run_action(cx, &action).await?;
+            let report = if has_begun {
+                self.run_action(&forget_shown_plan(cx), &action).await?
+            } else {
+                self.run_action(cx, &action).await?
+            };
             if report.end != RunEnd::Done || cx.mode.plan_only {
                 return Ok(report);
             }
@@ -174,7 +186,7 @@ impl RecoverOptions {
 
             let command = action.to_string();
             done.hints.retain(|hint| !hint.ends_with_command(&command));
-            done.hints.extend(report.next);
+            done.hints = deduplicate_hints(done.hints.iter().chain(&report.next));
             done.hints.retain(|hint| {
                 !hint.ends_with_command("recover") && !outcome::is_about_health(hint)
             });
@@ -257,7 +269,11 @@ impl RecoverOptions {
             is_confirmed: is_new,
             ..show_whole(&restore)
         };
-        let (mut report, _) = child.run(cx).await?;
+        let (mut report, _) = if is_new {
+            child.run(&forget_shown_plan(cx)).await?
+        } else {
+            child.run(cx).await?
+        };
         if is_new && report.end == RunEnd::Refused {
             // The refusal may name an option that only `restore etcd` has.
             report = report.hint(suggest_command("the surviving member is stopped, and its data is backed up; to restore it with other options", "kopsrun restore etcd").value(&set));
@@ -328,17 +344,27 @@ fn has_finished_action(cx: &RunContext) -> Result<bool, OperationError> {
     }))
 }
 
-fn show_assessment(cx: &RunContext, plan: &RecoveryPlan) -> std::io::Result<()> {
+/// Returns the context for the operations after the first. A plan that was shown names them, but
+/// has no steps for them.
+fn forget_shown_plan(cx: &RunContext) -> RunContext {
+    let mut site = cx.site.clone();
+    site.shown_plan = None;
+    cx.with_site(site)
+}
+
+fn describe_actions(plan: &RecoveryPlan) -> String {
     let actions: Vec<_> = plan.actions.iter().map(ToString::to_string).collect();
-    let title = if actions.is_empty() {
-        "The cluster now".to_owned()
-    } else {
-        format!("To do: {}", actions.join(", then "))
-    };
+    if actions.is_empty() {
+        return "The cluster now".to_owned();
+    }
+    format!("To do: {}", actions.join(", then "))
+}
+
+fn show_assessment(cx: &RunContext, plan: &RecoveryPlan) -> std::io::Result<()> {
     let mut notes = plan.notes.clone();
     PlanImpact::sort_notes(&mut notes);
     cx.emit_synced(RunEvent::Plan {
-        title,
+        title: describe_actions(plan),
         notes,
         details: Vec::new(),
         steps: Vec::new(),

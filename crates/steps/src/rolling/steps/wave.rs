@@ -5,7 +5,7 @@ use crate::rolling::{NodeAvailability, RollingContext, RollingTarget, names, sli
 use crate::{drain, maintenance_cordon, readiness, supervise};
 use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::node::api;
-use kopsrun_journal::EventSink;
+use kopsrun_journal::{EventSink, RolloutPhase, RunEvent};
 use kopsrun_step_engine::hooks::{HookMoment, HookVariables};
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::wording::list_some;
@@ -55,6 +55,7 @@ pub fn step(
         format!("{}: {what}", names.join(", "))
     };
 
+    let hosts = targets.iter().map(|target| target.host.clone()).collect();
     let wave = NodeWave {
         id: format!(
             "{}-{}{}",
@@ -70,6 +71,7 @@ pub fn step(
     StepDefinition::new(&wave.id, check, run)
         .title(title)
         .sentence(sentence)
+        .hosts(hosts)
         .undo(undo)
         .undo_only_if(|wave| {
             let progress = wave.lock_progress();
@@ -155,7 +157,16 @@ async fn run(wave: &NodeWave) -> Result<(), OperationError> {
         }
         Ok(next)
     };
-    let change = async |index: usize| wave.complete_node(&wave.targets[index]).await;
+    let change = async |index: usize| {
+        let target = &wave.targets[index];
+        let completed = wave.complete_node(target).await;
+        let end = match completed {
+            Ok(()) => RolloutPhase::Done,
+            Err(_) => RolloutPhase::Failed,
+        };
+        wave.record_phase(target, end);
+        completed
+    };
     let changes = sliding_window::change_nodes(wave.targets.len(), admit, change);
     rollout.stage_beside(&wave.targets, changes).await
 }
@@ -212,6 +223,11 @@ async fn undo(wave: &NodeWave) -> Result<String, OperationError> {
 impl NodeWave {
     fn lock_progress(&self) -> MutexGuard<'_, BTreeMap<String, NodeProgress>> {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn record_phase(&self, target: &RollingTarget, phase: RolloutPhase) {
+        let host = target.host.clone();
+        self.rollout.cx.emit(RunEvent::NodePhase { host, phase });
     }
 
     async fn is_done(&self, target: &RollingTarget) -> Result<bool, OperationError> {
@@ -326,11 +342,13 @@ impl NodeWave {
 
         let mut ready = target.ready.clone();
         if target.is_node {
+            self.record_phase(target, RolloutPhase::Drain);
             rollout.cordon(name).await?;
             drain::drain(kube, name, &rollout.options.drain, rollout.cx.wait()).await?;
             ready.heartbeat = kube.heartbeat(name).await?;
         }
 
+        self.record_phase(target, RolloutPhase::Change);
         let change = async {
             self.lock_progress()
                 .insert(host.clone(), NodeProgress::Changed(String::new()));
@@ -339,6 +357,7 @@ impl NodeWave {
         };
         rollout.reconfigure(target).run(change).await?;
 
+        self.record_phase(target, RolloutPhase::Verify);
         self.wait_until_fit(target, &ready).await?;
         if target.is_node {
             rollout
@@ -357,6 +376,7 @@ impl NodeWave {
         if rollout.options.soak.is_zero() {
             return Ok(());
         }
+        self.record_phase(target, RolloutPhase::Soak);
         rollout
             .sleep(
                 rollout.options.soak,
