@@ -2,7 +2,7 @@
 
 use super::advisory::{self, ScannerFinding};
 use super::system_change::SystemChange;
-use super::{COMMAND, PatchFindings, PatchOptions, RebootPolicy, packages, report};
+use super::{COMMAND, PatchFindings, PatchOptions, RebootPolicy, packages, pending, report};
 use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::machine::KernelState;
 use kopsrun_facts::etcd::host_members;
@@ -36,6 +36,14 @@ pub(super) fn decide(
         ..options.rolling.clone()
     };
     let change = Arc::new(find_updates(&cx.site, options, state)?);
+    if cx.mode.plan_only && !cx.is_preview() && cx.site.recording.is_none() {
+        // The counts are of use even if the plan is refused.
+        let found = Arc::clone(&change);
+        state.read_input(&["pending_counts"], move |reader| {
+            pending::write_counts(reader.require_run()?, &found);
+            Ok(())
+        })?;
+    }
     let rollout = Arc::new(RollingContext {
         command: COMMAND,
         step_suffix: String::new(),

@@ -5,8 +5,11 @@ mod advisory;
 mod decide;
 mod oval;
 mod packages;
+mod pending;
 mod report;
 mod system_change;
+
+pub use pending::{PendingUpdates, list_pending_updates};
 
 use crate::Operation;
 use kopsrun_facts::connections::RunConnections;
@@ -164,6 +167,7 @@ impl Operation for PatchOptions {
             return Ok(report);
         }
         let written = facts.change.finish_report(cx, &facts.advisory).await;
+        pending::write_counts(cx, &facts.change);
         Ok(report.hint(match written {
             Ok(()) => format!(
                 "patch report: {}",
