@@ -33,11 +33,13 @@ pub fn typed(page: &str) -> Vec<ShownCommand> {
     all
 }
 
-/// Without what differs from run to run: ids, numbers, and how wide columns are.
+/// Without what differs from run to run: ids, durations, numbers, and how wide columns are.
 fn shape(line: &str) -> String {
     let ids = Regex::new(r"\b[0-9a-f]{13,16}\b").expect("an expression");
+    let durations = Regex::new(r"\b(\d+ min )?[\d.]+ s\b").expect("an expression");
     let numbers = Regex::new(r"\d+").expect("an expression");
     let line = ids.replace_all(line, "ID");
+    let line = durations.replace_all(&line, "TIME");
     let line = numbers.replace_all(&line, "0");
     line.split_whitespace().collect::<Vec<_>>().join(" ")
 }
@@ -127,6 +129,7 @@ fn what_is_printed_is_compared_without_its_numbers() {
         "…",
         "2 of 3 voters"
     ]));
+    assert_eq!(shape("done in 0.4 s"), shape("done in 1 min 23 s"));
     assert!(fits(&["etcd1 … voter"]));
     assert!(!fits(&["3 of 3 voters", "etcd1 … voter"]));
     assert!(!fits(&["etcd1 … leader"]));
