@@ -277,6 +277,7 @@ fn every_form_of_the_web_page_is_a_command_line() {
                 FieldKind::Version => "v1.34.3",
                 FieldKind::Flag => "on",
                 FieldKind::Days => "30",
+                FieldKind::RebootPolicy => "always",
                 FieldKind::Object => "deployment/web",
                 FieldKind::Namespace => "shop",
                 FieldKind::BackupSet => "cluster-1",

@@ -437,6 +437,7 @@ mod tests {
     #[test]
     fn a_big_cluster_shows_its_counts_its_servers_and_what_is_wrong() {
         let node = |number: usize| NodeLine {
+            zone: String::new(),
             name: format!("n{number}"),
             ready: if number == 4000 { "False" } else { "True" }.to_owned(),
             roles: if number == 4999 {

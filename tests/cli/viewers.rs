@@ -116,7 +116,7 @@ fn no_route_shows_a_viewer_what_runs_have_said() {
         serde_json::from_str(&ask(&viewer, "GET", "/api/v1/openapi.json")).expect("JSON");
     let routes = api["paths"].as_object().expect("paths").keys();
     let routes = routes.map(|path| format!("/api/v1{}", path.trim_start_matches("/api/v1")));
-    let pages = "/ /nodes/a /drift /runs /runs?q=SECRET-line /runs/{id} /operations /backups /certificates /schedules /healing /metrics";
+    let pages = "/ /nodes/a /history /drift /runs /runs?q=SECRET-line /runs/{id} /operations /backups /certificates /schedules /healing /metrics";
     let mut seen = [String::new(), String::new()];
     for route in routes.chain(pages.split(' ').map(str::to_owned)) {
         let route = route.replace("{id}", run);

@@ -8,8 +8,8 @@ use std::path::Path;
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const PLACES: &str = "src crates docs playbooks roles inventory.example README.md CONTRIBUTING.md ARCHITECTURE.md CHANGELOG.md STYLE.md lab/README.md \
     vagrant/README.md tests/vectors/help.snap tests/vectors/messages.snap";
-/// What the program makes.
-const EXEMPT: &[&str] = &["reference"];
+/// What the program makes, and the libraries of the web page.
+const EXEMPT: &[&str] = &["reference", "vendor"];
 
 struct WordCheck {
     /// A word within a name or a path isn't prose: `certificate-authority-data`. The first group is the refused word.

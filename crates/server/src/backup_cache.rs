@@ -28,6 +28,9 @@ pub struct BackupSummary {
     pub encrypted: bool,
     /// The proof of a drill.
     pub verified: Option<DrillVerification>,
+    /// True if it is verified, but no API server has read its Kubernetes objects.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub etcd_only: bool,
     /// `here`, and stores.
     pub places: Vec<String>,
     /// Nodes that are missing from it.
@@ -59,6 +62,7 @@ impl BackupSummary {
         let snapshot = manifest.snapshot.as_ref();
         let archives = manifest.nodes.iter();
         let archives = archives.map(|one| (one.node.clone(), one.files.len(), one.size));
+        let verified = set.read_verification();
         Self {
             contents: BackupContents {
                 kubernetes_version: manifest.kubernetes_version.clone(),
@@ -78,7 +82,10 @@ impl BackupSummary {
             size: snapshot.map(|s| s.size),
             stored_size: manifest.stored.iter().map(|file| file.size).sum(),
             encrypted: manifest.encryption().is_some(),
-            verified: set.read_verification(),
+            etcd_only: verified
+                .as_ref()
+                .is_some_and(|drill| set.lacks_api_check(drill)),
+            verified,
             lacks_control_plane: manifest.lacks_control_plane(),
             places: vec![place.to_owned()],
             missing: manifest
@@ -128,7 +135,10 @@ impl BackupCache {
                 match found.iter_mut().find(same) {
                     Some(known) => {
                         known.places.extend(backup.places);
-                        known.verified = known.verified.take().or(backup.verified);
+                        if known.verified.is_none() {
+                            known.verified = backup.verified;
+                            known.etcd_only = backup.etcd_only;
+                        }
                     }
                     None => found.push(backup),
                 }

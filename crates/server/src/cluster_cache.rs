@@ -5,10 +5,12 @@ use jiff::Timestamp;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_facts::certs::list_certs::CertificateListing;
 use kopsrun_healing::state_store::{HealingStateStore, HealingStatus};
+use kopsrun_operations::patch::{PendingUpdates, list_pending_updates};
 use kopsrun_reports::cluster_status::{ClusterOverview, survey_cluster};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::own_thread::run_on_own_thread;
 use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
@@ -29,6 +31,12 @@ pub struct ClusterSnapshot {
     /// The open client for pages that read more, or `None` if Kubernetes has not answered.
     #[serde(skip)]
     pub kube: Option<KubeClient>,
+    /// The inventory host of each node that has one, by the node's name.
+    #[serde(skip)]
+    pub node_hosts: BTreeMap<String, String>,
+    /// The updates that each host lacked at the last check by `patch`.
+    #[serde(skip)]
+    pub updates: BTreeMap<String, PendingUpdates>,
     /// How long looking took.
     pub seconds: f64,
     /// The same as JSON, made once: it may be asked for often, and a thousand nodes are long.
@@ -39,6 +47,23 @@ pub struct ClusterSnapshot {
 impl ClusterSnapshot {
     pub fn has_quorum(&self) -> bool {
         (self.overview.etcd.as_ref()).is_some_and(|etcd| etcd.view.voters().has_quorum())
+    }
+
+    /// Returns the number of hosts whose certificates are not all known.
+    pub fn count_unread_hosts(&self) -> usize {
+        let servers = self.certificates.unread.iter().map(|(host, _)| host);
+        servers.collect::<BTreeSet<_>>().len() + self.overview.workers_not_read
+    }
+}
+
+/// Gives the latest snapshot, and then each new one. A slow reader misses some.
+pub struct SnapshotSubscription(watch::Receiver<Option<Arc<ClusterSnapshot>>>);
+
+impl SnapshotSubscription {
+    /// Returns `None` if the cache is gone.
+    pub async fn next(&mut self) -> Option<Arc<ClusterSnapshot>> {
+        self.0.changed().await.ok()?;
+        self.0.borrow_and_update().clone()
     }
 }
 
@@ -65,6 +90,14 @@ impl ClusterCache {
     /// None before the first look has ended.
     pub fn latest(&self) -> Option<Arc<ClusterSnapshot>> {
         self.seen.borrow().clone()
+    }
+
+    pub fn subscribe(&self) -> SnapshotSubscription {
+        let mut receiver = self.seen.subscribe();
+        if receiver.borrow().is_some() {
+            receiver.mark_changed();
+        }
+        SnapshotSubscription(receiver)
     }
 
     /// Something was changed: look now.
@@ -97,7 +130,8 @@ impl ClusterCache {
             loop {
                 let begin = Instant::now();
                 let site = self.site.clone();
-                let survey = run_on_own_thread(async move || survey_cluster(&site).await).await;
+                let read = async move || (survey_cluster(&site).await, list_pending_updates(&site));
+                let (survey, updates) = run_on_own_thread(read).await;
                 let healing = self.read_healing(survey.kube.clone()).await;
                 let (healing, healing_hidden) = match healing {
                     Ok(fleet) => (Some(fleet), None),
@@ -110,6 +144,8 @@ impl ClusterCache {
                     healing_hidden,
                     certificates: survey.certificates,
                     kube: survey.kube,
+                    node_hosts: survey.node_hosts,
+                    updates,
                     seconds: begin.elapsed().as_secs_f64(),
                     json: Bytes::new(),
                 };
@@ -122,5 +158,50 @@ impl ClusterCache {
             }
         };
         cancel.run_until_cancelled(looking).await;
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use kopsrun_reports::cluster_status::{KubernetesOverview, NodeLine};
+
+    pub(crate) fn make_node(name: &str) -> NodeLine {
+        NodeLine {
+            name: name.to_owned(),
+            ready: "True".to_owned(),
+            roles: Vec::new(),
+            version: "v1.34.10".to_owned(),
+            address: String::new(),
+            zone: String::new(),
+            cordoned: None,
+            taints: Vec::new(),
+        }
+    }
+
+    /// `nodes` is `None` if Kubernetes has not answered. Each node has a host of its name.
+    pub(crate) fn make_snapshot(nodes: Option<Vec<NodeLine>>) -> ClusterSnapshot {
+        let names = nodes.iter().flatten().map(|node| node.name.clone());
+        let node_hosts = names.map(|name| (name.clone(), name)).collect();
+        let mut overview = ClusterOverview::default();
+        overview.kubernetes = nodes.map(|nodes| KubernetesOverview {
+            version: "v1.34.10".to_owned(),
+            through: None,
+            nodes,
+            stalled: Vec::new(),
+            leases_unread: None,
+        });
+        ClusterSnapshot {
+            at: Timestamp::now(),
+            overview,
+            healing: None,
+            healing_hidden: None,
+            certificates: CertificateListing::default(),
+            kube: None,
+            node_hosts,
+            updates: BTreeMap::new(),
+            seconds: 0.0,
+            json: Bytes::new(),
+        }
     }
 }

@@ -16,6 +16,7 @@ mod backup_cache;
 mod cluster_cache;
 mod drift_cache;
 mod event_stream;
+mod history;
 pub mod http;
 mod inventory_checkout;
 mod loss_cache;

@@ -51,6 +51,8 @@ pub enum FieldKind {
     Object,
     /// `--namespace=shop`
     Namespace,
+    /// `if-needed`, `always` or `never`.
+    RebootPolicy,
 }
 
 struct BuiltinOperation {
@@ -62,13 +64,25 @@ struct BuiltinOperation {
     plans: bool,
 }
 
+const DELETE_EMPTYDIR_DATA: (&str, &str, FieldKind, bool) = (
+    "delete-emptydir-data",
+    "Also evict pods with emptyDir volumes (their data will be lost)",
+    FieldKind::Flag,
+    false,
+);
+
 const KNOWN: &[BuiltinOperation] = &[
     BuiltinOperation {
         name: "backup-create",
         title: "Take a backup",
         about: "Saves etcd, certificates and configuration as one backup set.",
         words: &["backup", "create"],
-        fields: &[],
+        fields: &[(
+            "drill",
+            "Also verify it with a restore drill",
+            FieldKind::Flag,
+            false,
+        )],
         plans: false,
     },
     BuiltinOperation {
@@ -114,6 +128,27 @@ const KNOWN: &[BuiltinOperation] = &[
         plans: true,
     },
     BuiltinOperation {
+        name: "recover",
+        title: "Recover the cluster",
+        about: "Brings etcd and the control plane back, by the way that loses the least data.",
+        words: &["recover"],
+        fields: &[
+            (
+                "fenced",
+                "Unreachable host that is confirmed to be powered off",
+                FieldKind::OtherHost,
+                false,
+            ),
+            (
+                "from",
+                "Keep only the etcd data of this host (if the plan asks you to choose)",
+                FieldKind::OtherHost,
+                false,
+            ),
+        ],
+        plans: true,
+    },
+    BuiltinOperation {
         name: "restore-etcd",
         title: "Restore etcd",
         about: "Only after etcd has lost its quorum. Everything written since the backup will be lost.",
@@ -142,12 +177,7 @@ const KNOWN: &[BuiltinOperation] = &[
         words: &["node", "drain"],
         fields: &[
             ("node", "Node", FieldKind::Host, true),
-            (
-                "delete-emptydir-data",
-                "Also evict pods with emptyDir volumes (their data will be lost)",
-                FieldKind::Flag,
-                false,
-            ),
+            DELETE_EMPTYDIR_DATA,
             (
                 "skip-downtime",
                 "Also evict pods that can't start again elsewhere (they stay Pending)",
@@ -272,6 +302,20 @@ const KNOWN: &[BuiltinOperation] = &[
         fields: &[
             ("to", "Version", FieldKind::Version, true),
             ("limit", "Only these hosts", FieldKind::Limit, false),
+            DELETE_EMPTYDIR_DATA,
+        ],
+        plans: true,
+    },
+    BuiltinOperation {
+        name: "patch",
+        title: "Patch the operating system",
+        about: "Installs updates, and reboots if they need it. One node at a time is drained.",
+        words: &["patch"],
+        fields: &[
+            ("limit", "Only these hosts", FieldKind::Limit, false),
+            ("reboot", "Reboot", FieldKind::RebootPolicy, false),
+            ("security", "Only security updates", FieldKind::Flag, false),
+            DELETE_EMPTYDIR_DATA,
         ],
         plans: true,
     },
@@ -448,6 +492,14 @@ impl OperationForm {
                 FieldKind::Namespace => {
                     return Err(format!("'{value}' is not the name of a namespace"));
                 }
+                FieldKind::RebootPolicy if ["if-needed", "always", "never"].contains(&value) => {
+                    Some(option)
+                }
+                FieldKind::RebootPolicy => {
+                    return Err(format!(
+                        "{name} must be if-needed, always or never, not '{value}'"
+                    ));
+                }
                 FieldKind::Fingerprint if kopsrun_backup::is_fingerprint(value) => Some(option),
                 FieldKind::Fingerprint => {
                     return Err(format!("'{value}' is not a fingerprint like SHA256:…"));
@@ -521,6 +573,7 @@ mod tests {
             ("restore-etcd", &[("set", "--skip-check=cluster-identity")]),
             ("restore-etcd", &[("set", "a/../../b")]),
             ("upgrade", &[("to", "latest")]),
+            ("patch", &[("reboot", "--yes")]),
             ("upgrade", &[("to", "v1.34.2"), ("limit", "@/etc/shadow")]),
             ("renew-certificates", &[("within", "-1")]),
         ] {

@@ -4,13 +4,15 @@ use super::run_registry;
 use indexmap::IndexMap;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_journal::{
-    EventRecord, HostRecap, MessageLevel, PlannedStep, RunEvent, RunMeta, RunState, RunSummary,
-    TaskStatus,
+    EventRecord, HostRecap, MessageLevel, PlannedStep, RolloutPhase, RunEvent, RunMeta, RunState,
+    RunSummary, TaskStatus,
 };
 use serde::Serialize;
 
 /// Results that are reported one by one in each task; the others are counted.
 const TOLD: usize = 40;
+/// The waits of one step that are kept. A step for thousands of nodes has many more.
+const MOST_WAITS: usize = 200;
 
 /// One line of the list of runs.
 #[derive(Debug, Serialize)]
@@ -81,7 +83,12 @@ pub struct RunDetails {
     pub message: Option<String>,
     /// What can follow, a sentence or a command each.
     pub next: Vec<String>,
+    /// The latest plan.
     pub plan: Option<PlanDetails>,
+    /// The plans before it, the earliest first: a resumed run plans again, and a recovery has a plan
+    /// for each of its operations.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub earlier_plans: Vec<PlanDetails>,
     pub plays: Vec<PlayDetails>,
     pub recap: IndexMap<String, HostRecap>,
     pub notes: Vec<RunNote>,
@@ -89,6 +96,9 @@ pub struct RunDetails {
     pub progress: Option<String>,
     #[serde(skip)]
     latest_step: Option<String>,
+    /// The place of the running step in the latest plan.
+    #[serde(skip)]
+    running_step: Option<usize>,
 }
 
 #[derive(Debug, Serialize)]
@@ -97,6 +107,9 @@ pub struct PlanDetails {
     pub notes: Vec<String>,
     pub details: Vec<String>,
     pub steps: Vec<StepDetails>,
+    /// The time of the latest event of its steps.
+    #[serde(skip)]
+    pub last_event: Timestamp,
 }
 
 #[derive(Debug, Serialize)]
@@ -107,7 +120,45 @@ pub struct StepDetails {
     pub state: &'static str,
     pub message: Option<String>,
     pub hints: Vec<String>,
+    pub started: Option<Timestamp>,
     pub seconds: Option<f64>,
+    #[serde(skip)]
+    pub waits: Vec<StepWait>,
+    /// The phases of each host of a rollout, with their beginnings.
+    #[serde(skip)]
+    pub phases: IndexMap<String, Vec<(RolloutPhase, Timestamp)>>,
+}
+
+#[derive(Debug)]
+pub struct StepWait {
+    /// The words after "waiting for".
+    pub what: String,
+    pub began: Timestamp,
+    /// `None` if it lasts as long as the step.
+    pub ended: Option<Timestamp>,
+}
+
+impl StepDetails {
+    /// Follows the progress line, which names each wait as `waiting for WHAT: REASON`.
+    fn track_wait(&mut self, progress: &str, time: Timestamp) {
+        let wait = progress.split_once("waiting for ").map(|(_, rest)| rest);
+        let what = wait.and_then(|wait| wait.split(": ").next());
+        if let Some(last) = self.waits.last_mut().filter(|last| last.ended.is_none()) {
+            if what == Some(&last.what) {
+                return;
+            }
+            last.ended = Some(time);
+        }
+        if let Some(what) = what
+            && self.waits.len() < MOST_WAITS
+        {
+            self.waits.push(StepWait {
+                what: what.to_owned(),
+                began: time,
+                ended: None,
+            });
+        }
+    }
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -116,6 +167,8 @@ pub struct PlayDetails {
     pub hosts: usize,
     /// The id of the step that has run it.
     pub step: Option<String>,
+    /// The number of the run's plans before that of its step.
+    pub plan: usize,
     pub tasks: Vec<TaskDetails>,
 }
 
@@ -162,14 +215,17 @@ pub fn from_events(run: &RunSummary, records: &[EventRecord]) -> RunDetails {
         message: None,
         next: Vec::new(),
         plan: None,
+        earlier_plans: Vec::new(),
         plays: Vec::new(),
         recap: IndexMap::new(),
         notes: Vec::new(),
         progress: None,
         latest_step: None,
+        running_step: None,
     };
     for record in records {
         details.apply_event(&record.event);
+        details.track_time(record);
     }
     if run.state != RunState::Running {
         details.progress = None;
@@ -185,25 +241,7 @@ impl RunDetails {
                 notes,
                 details,
                 steps,
-            } => {
-                let step = |planned: &PlannedStep| StepDetails {
-                    state: if planned.done {
-                        "true already"
-                    } else {
-                        "waiting"
-                    },
-                    planned: planned.clone(),
-                    message: None,
-                    hints: Vec::new(),
-                    seconds: None,
-                };
-                self.plan = Some(PlanDetails {
-                    title: title.clone(),
-                    notes: notes.clone(),
-                    details: details.clone(),
-                    steps: steps.iter().map(step).collect(),
-                });
-            }
+            } => self.begin_plan(title, notes, details, steps),
             RunEvent::StepStarted { step, .. } => {
                 self.step(step, |step| step.state = "running");
                 self.latest_step = Some(step.clone());
@@ -243,6 +281,7 @@ impl RunDetails {
                 name: name.clone(),
                 hosts: hosts.len(),
                 step: self.latest_step.clone(),
+                plan: self.earlier_plans.len(),
                 tasks: Vec::new(),
             }),
             RunEvent::TaskStarted { name, role, .. } => {
@@ -314,6 +353,71 @@ impl RunDetails {
         }
     }
 
+    fn begin_plan(
+        &mut self,
+        title: &str,
+        notes: &[String],
+        details: &[String],
+        steps: &[PlannedStep],
+    ) {
+        let step = |planned: &PlannedStep| StepDetails {
+            state: if planned.done {
+                "true already"
+            } else {
+                "waiting"
+            },
+            planned: planned.clone(),
+            message: None,
+            hints: Vec::new(),
+            started: None,
+            seconds: None,
+            waits: Vec::new(),
+            phases: IndexMap::new(),
+        };
+        self.earlier_plans.extend(self.plan.replace(PlanDetails {
+            title: title.to_owned(),
+            notes: notes.to_vec(),
+            details: details.to_vec(),
+            steps: steps.iter().map(step).collect(),
+            last_event: self.run.started,
+        }));
+        self.latest_step = None;
+    }
+
+    /// Notes when steps, waits and the phases of nodes begin.
+    fn track_time(&mut self, record: &EventRecord) {
+        let Some(plan) = &mut self.plan else {
+            return;
+        };
+        match &record.event {
+            RunEvent::StepStarted { step: id, .. } => {
+                self.running_step = plan.steps.iter().position(|step| step.planned.id == *id);
+            }
+            RunEvent::Plan { .. } | RunEvent::RunResumed { .. } => self.running_step = None,
+            _ => {}
+        }
+        let Some(step) = self
+            .running_step
+            .and_then(|index| plan.steps.get_mut(index))
+        else {
+            return;
+        };
+
+        plan.last_event = record.time;
+        match &record.event {
+            RunEvent::StepStarted { .. } => step.started = Some(record.time),
+            RunEvent::Progress { text, .. } => step.track_wait(text, record.time),
+            RunEvent::NodePhase { host, phase } => {
+                let phases = step.phases.entry(host.clone()).or_default();
+                phases.push((*phase, record.time));
+            }
+            RunEvent::StepSucceeded { .. } | RunEvent::StepFailed { .. } => {
+                self.running_step = None;
+            }
+            _ => {}
+        }
+    }
+
     fn step(&mut self, id: &str, change: impl FnOnce(&mut StepDetails)) {
         let steps = self.plan.iter_mut().flat_map(|plan| &mut plan.steps);
         if let Some(step) = steps.into_iter().find(|step| step.planned.id == id) {
@@ -323,13 +427,12 @@ impl RunDetails {
 
     /// A run of one task has no play of its own.
     fn play(&mut self) -> &mut PlayDetails {
-        if self
-            .plays
-            .last()
-            .is_none_or(|play| play.step != self.latest_step)
-        {
+        if self.plays.last().is_none_or(|play| {
+            play.step != self.latest_step || play.plan != self.earlier_plans.len()
+        }) {
             self.plays.push(PlayDetails {
                 step: self.latest_step.clone(),
+                plan: self.earlier_plans.len(),
                 ..PlayDetails::default()
             });
         }
@@ -378,7 +481,7 @@ impl TaskDetails {
     }
 }
 
-/// A run that has ended, from the lines of its record.
+/// A run that has ended, from the lines of its record. Its events are a second apart.
 #[cfg(test)]
 pub(super) fn read_finished_run(
     meta: kopsrun_journal::RunMeta,
@@ -388,7 +491,7 @@ pub(super) fn read_finished_run(
     let events = serde_json::Deserializer::from_str(lines).into_iter::<RunEvent>();
     let record = |(seq, event): (usize, Result<RunEvent, _>)| EventRecord {
         seq: seq as u64,
-        time: meta.started,
+        time: meta.started + SignedDuration::from_secs(seq as i64),
         event: event.expect("an event"),
     };
     let records = events.enumerate().map(record).collect();

@@ -3,6 +3,7 @@
 use super::backup_cache::{BackupCache, BackupSummary};
 use super::cluster_cache::ClusterCache;
 use super::drift_cache::DriftCache;
+use super::history::HistoryRecorder;
 use super::http::users::{AuthenticatedUser, UserRole};
 use super::loss_cache::LossCache;
 use super::operation_catalog::OperationForm;
@@ -34,6 +35,8 @@ use tokio::sync::{Notify, Semaphore, watch};
 const FIRST_WORD: Duration = Duration::from_secs(15);
 /// Pages are needed most when etcd hangs.
 const STORE_PATIENCE: Duration = Duration::from_secs(3);
+/// The runs of other daemons are an addition to a page, which must show within two seconds.
+const OTHER_RUNS_PATIENCE: Duration = Duration::from_secs(1);
 const LOOK: Duration = Duration::from_millis(100);
 /// Pages show the latest runs. Mostly these are enough, and the others aren't read.
 const RECENT: SignedDuration = SignedDuration::from_hours(7 * 24);
@@ -49,6 +52,7 @@ pub struct ClusterService {
     pub local_healing: Option<LocalHealing>,
     pub cluster_cache: Arc<ClusterCache>,
     pub loss_cache: Arc<LossCache>,
+    pub history: Arc<HistoryRecorder>,
     pub drift_cache: Arc<DriftCache>,
     pub site: ClusterSite,
     pub store: Arc<dyn ScheduleStore>,
@@ -183,10 +187,9 @@ impl ClusterService {
         let here = self.records(latest).await?;
         let mut lines: Vec<RunRow> = here.iter().map(RunRow::from_local_run).collect();
         // Without etcd those of the others can't be known, and ours still count.
-        let others = self
-            .read_store(run_registry::list_remote(self.store.as_ref(), &here))
-            .await
-            .unwrap_or_default();
+        let others = self.read_store(run_registry::list_remote(self.store.as_ref(), &here));
+        let others = tokio::time::timeout(OTHER_RUNS_PATIENCE, others).await;
+        let others = others.ok().and_then(Result::ok).unwrap_or_default();
         let now = Timestamp::now();
         lines.extend(
             others

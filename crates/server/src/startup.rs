@@ -2,6 +2,7 @@
 
 use super::cluster_cache::ClusterCache;
 use super::drift_cache::DriftCache;
+use super::history::HistoryRecorder;
 use super::http::auth::{self, Authenticator};
 use super::http::listener::{self, ConnectionLimits};
 use super::http::tls;
@@ -111,6 +112,7 @@ pub async fn start(
     let cluster_service = Arc::new(ClusterService {
         cluster_cache: Arc::new(ClusterCache::new(site.clone(), namespace.clone(), every)),
         loss_cache: Arc::default(),
+        history: Arc::new(HistoryRecorder::open(state.join("history.json"))),
         drift_cache: Arc::clone(&drift_cache),
         site: site.clone(),
         store: Arc::clone(&store),
@@ -141,13 +143,7 @@ pub async fn start(
         limits,
         cancel.clone(),
     ));
-    beside.spawn(Arc::clone(&cluster_service.cluster_cache).run(cancel.clone()));
-    beside.spawn(Arc::clone(&cluster_service.loss_cache).run(site.clone(), cancel.clone()));
-    beside.spawn(Arc::clone(&drift_cache).run(cancel.clone()));
-    beside.spawn(record_cleanup::prune_records(
-        site.runs.clone(),
-        cancel.clone(),
-    ));
+    spawn_observers(&cluster_service, &mut beside, &cancel);
     let who = unique_identity(&format!("{}@{}", holder.user, holder.host));
     let job_scheduler = JobScheduler {
         job_runner: ProcessJobRunner {
@@ -189,6 +185,20 @@ pub async fn start(
         children,
         cancel,
     })
+}
+
+/// Starts the loops that keep the caches and the records current.
+fn spawn_observers(service: &ClusterService, tasks: &mut JoinSet<()>, cancel: &CancellationToken) {
+    let site = &service.site;
+    let cluster = || Arc::clone(&service.cluster_cache);
+    tasks.spawn(cluster().run(cancel.clone()));
+    tasks.spawn(Arc::clone(&service.history).run(cluster(), cancel.clone()));
+    tasks.spawn(Arc::clone(&service.loss_cache).run(site.clone(), cluster(), cancel.clone()));
+    tasks.spawn(Arc::clone(&service.drift_cache).run(cancel.clone()));
+    tasks.spawn(record_cleanup::prune_records(
+        site.runs.clone(),
+        cancel.clone(),
+    ));
 }
 
 async fn open_listener(wanted: SocketAddr) -> Result<(TcpListener, SocketAddr), String> {
@@ -276,7 +286,7 @@ async fn numbers(Given(cluster_service): Given<Arc<ClusterService>>) -> Response
         .is_some();
     let text = metrics::text(
         cluster_service.cluster_cache.latest().as_deref(),
-        &cluster_service.loss_cache.latest(),
+        &cluster_service.loss_cache.latest().outlook.losses,
         &schedules,
         leads,
     );

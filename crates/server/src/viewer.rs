@@ -48,6 +48,10 @@ enum ViewerEvent {
         message: HiddenText,
         duration: f64,
     },
+    NodePhase {
+        host: String,
+        phase: kopsrun_journal::RolloutPhase,
+    },
     UndoFinished {
         step: String,
     },

@@ -16,8 +16,8 @@ from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import expect, sync_playwright
 
 BASE, TOKENS, PICTURES, WHEN = sys.argv[1], json.loads(sys.argv[2]), sys.argv[3], sys.argv[4]
-PAGES = ["/", "/drift", "/nodes/node4", "/runs", "/operations", "/backups", "/certificates", "/schedules", "/healing"]
-DESKTOP, PHONE = {"width": 1200, "height": 800}, {"width": 390, "height": 844}
+PAGES = ["/", "/history", "/drift", "/nodes/node4", "/runs", "/operations", "/backups", "/certificates", "/schedules", "/healing"]
+DESKTOP, PHONE = {"width": 1440, "height": 900}, {"width": 390, "height": 844}
 LOOKS = {
     "light": (DESKTOP, "light"),
     "dark": (DESKTOP, "dark"),
@@ -44,6 +44,8 @@ def person(browser, who, **look):
     page = context.new_page()
     page.on("dialog", lambda dialog: sys.exit(f"a script of somebody else ran: {dialog.message}"))
     page.on("pageerror", lambda error: sys.exit(f"a mistake in the page's own script: {error}"))
+    page.on("console", lambda message: "Content Security Policy" in message.text and sys.exit(message.text))
+    page.on("request", lambda request: request.url.startswith(f"{BASE}/") or sys.exit(f"a request left for {request.url}"))
     sign_in(page, who)
     expect(page.get_by_role("heading", name="Cluster", exact=True)).to_be_visible()
     return page
@@ -77,7 +79,7 @@ def every_control_is_reached_by_tab(page):
 
 def press_with_keyboard(page, control):
     expect(control).to_be_visible(timeout=120_000)
-    for _ in range(80):
+    for _ in range(150):
         page.keyboard.press("Tab")
         if control.evaluate("(one) => one === document.activeElement"):
             return page.keyboard.press("Enter")
@@ -89,6 +91,11 @@ def wait_until_done(page):
     with contextlib.suppress(AssertionError):
         expect(page.locator("main p").first).to_contain_text("with exit code", timeout=1_200_000)
     assert "done with exit code 0" in page.locator("main p").first.inner_text(), page.locator("main").inner_text()
+
+
+def open_with_keyboard(page, name):
+    press_with_keyboard(page, page.get_by_role("navigation", name="Pages").get_by_role("link", name=name))
+    expect(page.get_by_role("heading", level=1)).to_have_text(name)
 
 
 def run_with_keyboard(page, path, operation):
@@ -318,11 +325,11 @@ def backups_are_opened_and_compared(browser):
 
 def plan_replacement(page):
     """From the first page to the question, which shows the fingerprint that the machine's console does."""
-    page.get_by_role("link", name="Inspect or replace node3").click(timeout=120_000)
+    press_with_keyboard(page, page.get_by_role("link", name="Inspect or replace node3"))
     expect(page.locator("main p").first).to_contain_text("NotReady", timeout=120_000)
     expect(page.get_by_text("unhealthy (")).to_be_visible(timeout=60_000)
     inspect(page, "dead-node")
-    page.locator("#replace-node").get_by_role("button", name="Show the plan").click()
+    press_with_keyboard(page, page.locator("#replace-node").get_by_role("button", name="Show the plan"))
     expect(page.get_by_role("button", name="This is the new machine")).to_be_visible(timeout=60_000)
     expect(page.get_by_role("button", name="Run this plan")).to_have_count(0)
     known, new = page.locator(".keys dd").all()
@@ -341,9 +348,13 @@ def both_fingerprints_are_shown(browser):
     viewer.goto(page.url)
     expect(viewer.locator(".keys")).to_be_visible()
     assert viewer.locator("main button").count() == 0
-    for path, name in [("/", "dead-cluster"), ("/healing", "dead-healing")]:
+    for path in ["/healing", "/history", "/certificates", "/"]:
         page.goto(f"{BASE}{path}")
-        inspect(page, name)
+        inspect(page, f"dead-{path[1:] or 'cluster'}")
+    expect(page.locator("#tile-node3.bad")).to_contain_text("etcd unhealthy")
+    # The forecast from before the failure is no longer true, and node3's certificates are unknown.
+    expect(page.locator("#tile-node1")).not_to_contain_text("if it dies: replaceable")
+    expect(page.locator("#stat-certificates .good")).to_have_count(0)
 
 
 def only_the_shown_key_is_accepted(browser):
@@ -358,21 +369,62 @@ def only_the_shown_key_is_accepted(browser):
 def a_dead_node_is_replaced(browser):
     page = person(browser, "alice")
     plan_replacement(page)
-    page.get_by_role("button", name="This is the new machine").click()
-    page.get_by_role("button", name="Run this plan").click(timeout=60_000)
-    task = page.locator("details").first
+    press_with_keyboard(page, page.get_by_role("button", name="This is the new machine"))
+    press_with_keyboard(page, page.get_by_role("button", name="Run this plan"))
+    task = page.locator(".timeline details").first
     task.locator("summary").first.click(timeout=120_000)
     tasks = page.locator("details").count()
     home = page.request.get(BASE).text()
     assert "Running: " in home and "steps done" in home and "Inspect or replace" not in home, home
     expect(page.get_by_role("heading", level=1)).to_contain_text("Replace")
+    # The README's picture.
+    watcher = person(browser, "alice")
+    watcher.goto(page.url)
+    expect(watcher.locator(".timeline .running", has_text="Join node3")).to_be_visible(timeout=300_000)
+    watcher.screenshot(path=f"{PICTURES}/replacing.png")
+    watcher.close()
     expect(page.locator("main p").first).to_contain_text("with exit code", timeout=300_000)
     expect(page.locator("main p").first).to_contain_text("done")
     assert page.locator("details").count() > tasks, "the page never changed around the open task"
     expect(task).to_have_attribute("open", "")
+    expect(page.locator(".timeline .bar")).to_have_count(page.locator(".timeline ol > li").count())
     inspect(page, "replaced")
-    page.goto(BASE)
+    open_with_keyboard(page, "Cluster")
     expect(page.get_by_text("No problems found")).to_be_visible(timeout=60_000)
+
+    open_with_keyboard(page, "History")
+    events = page.locator(".events li")
+    expect(events.filter(has_text=re.compile("Incident.*etcd3", re.S))).to_contain_text("resolved")
+    expect(page.locator("#size-plot canvas")).to_be_visible()
+    inspect(page, "history-after-incident")
+    replacement = events.filter(has_text="replace-node node3").filter(has_text="done")
+    press_with_keyboard(page, replacement.get_by_role("link"))
+    expect(page.get_by_role("heading", level=1)).to_contain_text("Replace")
+
+
+def two_nodes_are_patched(browser):
+    page = person(browser, "alice")
+    open_with_keyboard(page, "Operations")
+    press_with_keyboard(page, page.locator("#patch summary"))
+    page.keyboard.press("Tab")
+    page.keyboard.type("node4,node5")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("button", name="Run this plan")).to_be_visible(timeout=120_000)
+    expect(page.locator(".impacts")).to_contain_text(re.compile("REBOOT.*DRAIN.*TIME", re.S))
+    inspect(page, "patch-plan")
+
+    watcher = person(browser, "bob")
+    expect(watcher.locator("#tile-node4")).to_contain_text(re.compile(r"\d updates"), timeout=60_000)
+    press_with_keyboard(page, page.get_by_role("button", name="Run this plan"))
+    expect(page.locator(".rollout")).to_contain_text("node5: next", timeout=120_000)
+    expect(watcher.locator("#tile-node4.busy")).to_be_visible(timeout=120_000)
+    expect(page.locator(".rollout")).to_contain_text("1 of 2 done, 1 in work", timeout=300_000)
+    page.screenshot(path=f"{PICTURES}/patching.png")
+    wait_until_done(page)
+    expect(page.locator(".rollout")).to_contain_text("2 of 2 done")
+    expect(page.locator(".timeline .phase.drain")).to_have_count(2)
+    inspect(page, "patched")
+    expect(watcher.locator("#tile-node4")).to_contain_text("no updates", timeout=60_000)
 
 
 def a_plan_shows_what_etcd_can_lose(browser):
@@ -383,8 +435,21 @@ def a_plan_shows_what_etcd_can_lose(browser):
     form.locator("[name=node]").select_option("node3")
     form.get_by_label("Rebuild a healthy node").check()
     form.get_by_role("button", name="Show the plan").click()
-    expect(page.get_by_role("img", name=re.compile("etcd failure tolerance after each step"))).to_be_visible(timeout=60_000)
-    page.screenshot(path=f"{PICTURES}/quorum-light.png", full_page=True)
+    expect(page.get_by_role("img", name=re.compile("2 of 2 voters healthy")).first).to_be_visible(timeout=60_000)
+    inspect(page, "quorum")
+
+
+def the_loss_of_a_node_is_predicted(browser):
+    page = person(browser, "alice")
+    expect(page.locator("#tile-node1")).to_contain_text("if it dies: replaceable", timeout=300_000)
+    expect(page.locator(".routes")).to_contain_text("API endpoint of")
+    expect(page.locator("#topology").get_by_text("etcd leader")).to_have_count(1)
+    inspect(page, "three-members")
+    page.locator("#tile-node1").click()
+    expect(page.locator("#loss")).to_contain_text("etcd keeps its quorum")
+    inspect(page, "control-plane-node")
+    press_with_keyboard(page, page.get_by_role("link", name="Open the replacement"))
+    expect(page.locator("#replace-node").get_by_role("button", name="Show the plan")).to_be_visible()
 
 
 def a_run_is_ended(browser):
@@ -396,12 +461,12 @@ def a_run_is_ended(browser):
     expect(link.first).to_be_visible(timeout=30_000)
     link.first.click()
     page.get_by_role("button", name="Stop after the current step").click()
-    expect(page.get_by_text("interrupted")).to_be_visible(timeout=60_000)
+    expect(page.locator("main p").first).to_contain_text("interrupted", timeout=60_000)
 
 
 def who_may_only_look_changes_nothing(browser):
     page = person(browser, "bob")
-    for path in ["/operations", "/backups", "/schedules", "/nodes/node4", "/healing"]:
+    for path in ["/", "/operations", "/backups", "/schedules", "/nodes/node4", "/healing"]:
         page.goto(f"{BASE}{path}")
         assert page.locator("main button").count() == 0, path
     status = page.evaluate("fetch('/operations/backup-create', {method: 'POST'}).then((answer) => answer.status)")
@@ -413,12 +478,16 @@ def who_may_only_look_changes_nothing(browser):
 
 
 def the_page_says_that_etcd_is_gone(browser):
-    began = clock.monotonic()
     page = person(browser, "alice")
-    seconds = {"first page": clock.monotonic() - began}
+    began = clock.monotonic()
+    seconds = {"first page": page.evaluate("performance.getEntriesByType('navigation')[0].domInteractive") / 1000}
     expect(page.locator(".banner.bad")).to_contain_text("etcd", timeout=60_000)
     seconds["noticed"] = clock.monotonic() - began
     inspect(page, "cluster-without-etcd")
+    page.goto(f"{BASE}/nodes/node4")
+    inspect(page, "node-without-etcd")
+    assert not re.search("Error|client error", page.locator("main").inner_text())
+    expect(page.locator("details[open]")).to_have_count(0)
     for path in PAGES:
         began = clock.monotonic()
         assert page.goto(f"{BASE}{path}").status == 200, path
@@ -434,10 +503,19 @@ def the_page_says_that_etcd_is_gone(browser):
     expect(page.get_by_role("button", name="Run this plan")).to_be_visible(timeout=120_000)
     inspect(page, "restore")
 
+    page.goto(BASE)
+    press_with_keyboard(page, page.get_by_role("button", name="Plan the recovery"))
+    expect(page.get_by_role("button", name="Run this plan")).to_be_visible(timeout=120_000)
+    inspect(page, "recovery-plan")
+    press_with_keyboard(page, page.get_by_role("button", name="Run this plan"))
+    wait_until_done(page)
+    inspect(page, "recovered")
+
 
 def before_a_disaster(browser):
     a_backup_is_proven(browser)
     a_plan_shows_what_etcd_can_lose(browser)
+    the_loss_of_a_node_is_predicted(browser)
 
 
 SITUATIONS = {
@@ -448,6 +526,7 @@ SITUATIONS = {
     "after a leak": the_authorities_are_rotated,
     "with a BMC": a_node_is_fenced,
     "to replace": a_dead_node_is_replaced,
+    "with updates": two_nodes_are_patched,
     "without etcd": the_page_says_that_etcd_is_gone,
 }
 

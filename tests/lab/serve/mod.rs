@@ -204,10 +204,17 @@ fn people_and_programs_see_the_cluster_and_work_on_it() {
         audit.contains("POST /operations/drain") && !audit.contains("kops_"),
         "{audit}"
     );
+    for host in ["node4", "node5"] {
+        lab.sh(
+            host,
+            concat!("kernel=true\n", include_str!("../patch/updates.sh")),
+        );
+    }
+    browse(&one, &tokens, "with updates").says(0, &[]);
     // The checker wants no agent on any host, and a daemon keeps its own.
     one.kill();
     ClusterCheck::new(&cluster, cluster.control_planes(), &ONE_PLANE)
-        .assert_healthy("a drain from the browser");
+        .assert_healthy("a drain and a patch from the browser");
     let one = first(&cluster, &tokens);
     a_task_that_is_resumed_is_a_new_run(&one);
     strange_requests_are_answered(&one);
@@ -222,6 +229,10 @@ fn people_and_programs_see_the_cluster_and_work_on_it() {
 fn disasters_are_shown_and_a_dead_node_is_replaced_in_the_browser() {
     let cluster = KubeCluster::new("serve");
     let lab = &cluster.0;
+    for (node, zone) in NODES.iter().zip(["a", "b", "c"].iter().cycle()) {
+        let label = format!("topology.kubernetes.io/zone=eu-central-1{zone}");
+        cluster.kubectl(&["label", "node", node, &label]);
+    }
     let (one, tokens) = daemon_for_people(&cluster, 1);
     let status = one.api("/status");
     assert_eq!(
@@ -248,7 +259,6 @@ fn disasters_are_shown_and_a_dead_node_is_replaced_in_the_browser() {
     // A clean stop waits ten seconds for the API servers to disconnect.
     members("systemctl stop --no-block etcd; systemctl kill -s KILL etcd; systemctl stop etcd");
     browse(&one, &tokens, "without etcd").says(0, &[]);
-    members("systemctl start --no-block etcd");
     cluster.until("the daemon sees three members again", || {
         let members = one.api("/etcd")["view"]["members"].take();
         let mut members = members.as_array().into_iter().flatten();
@@ -258,6 +268,10 @@ fn disasters_are_shown_and_a_dead_node_is_replaced_in_the_browser() {
             .count()
             == 3
     });
+    one.kill();
+    ClusterCheck::new(&cluster, &PLANES, &NODES)
+        .with_known_fault(STORED_LEARNER)
+        .assert_healthy("a recovery from the browser");
 }
 
 #[test]

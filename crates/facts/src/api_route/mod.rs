@@ -366,15 +366,23 @@ pub async fn plan_notes(site: &ClusterSite) -> Vec<String> {
     notes
 }
 
-/// Returns one line for each distinct route, and one about the virtual IP if there is one.
-fn describe(site: &ClusterSite, routes: &[NodeRoute]) -> Vec<String> {
+/// Returns the hosts of each distinct route, by the description of the route.
+pub fn group_routes<'a>(
+    site: &ClusterSite,
+    routes: &'a [NodeRoute],
+) -> BTreeMap<String, Vec<&'a str>> {
     let mut ways: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for route in routes {
         if let Some(way) = route.describe(site) {
             ways.entry(way).or_default().push(&route.host);
         }
     }
+    ways
+}
 
+/// Returns one line for each distinct route, and one about the virtual IP if there is one.
+fn describe(site: &ClusterSite, routes: &[NodeRoute]) -> Vec<String> {
+    let ways = group_routes(site, routes);
     let line = |(way, hosts): (String, Vec<&str>)| match hosts.len() {
         ..=3 => format!("API endpoint of {}: {way}", hosts.join(", ")),
         count => format!("API endpoint of {count} nodes: {way}"),

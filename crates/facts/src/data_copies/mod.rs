@@ -176,7 +176,8 @@ impl DataSet {
         survivors == 0 || self.is_sharded && !self.is_safe
     }
 
-    fn is_complete(&self) -> bool {
+    /// Returns true if the set has all its copies, and its system sees no fault.
+    pub fn is_complete(&self) -> bool {
         let wanted = self.wanted.unwrap_or(self.copies.len());
         self.is_safe && self.warnings.is_empty() && self.count_healthy() >= wanted
     }
@@ -196,7 +197,7 @@ impl DataSet {
     }
 
     /// Returns a text such as `3 copies`, or `2 of 3 copies`.
-    fn describe_count(&self) -> String {
+    pub fn describe_count(&self) -> String {
         let healthy = self.count_healthy();
         let wanted = self.wanted.unwrap_or(self.copies.len()).max(healthy);
         let all = match (self.is_sharded, wanted) {

@@ -14,9 +14,10 @@ use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::groups;
 use kopsrun_step_engine::hint::{OperatorHint, deduplicate_hints};
 use kopsrun_tools::backup::schedule::JobOverview;
-use overview::{build_overview, describe_routes};
+use overview::{build_overview, describe_routes, map_nodes_to_hosts};
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The time limit for reading a worker. A dead worker must not delay the overview: the state of its
@@ -81,6 +82,9 @@ pub struct NodeLine {
     pub roles: Vec<String>,
     pub version: String,
     pub address: String,
+    /// The label `topology.kubernetes.io/zone`, or empty.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub zone: String,
     pub cordoned: Option<NodeCordon>,
     pub taints: Vec<NodeTaint>,
 }
@@ -124,6 +128,8 @@ pub struct ClusterSurvey {
     /// The open client if Kubernetes has answered, for a caller that reads more. A new connection
     /// would wait for every control-plane node that is down.
     pub kube: Option<KubeClient>,
+    /// The inventory host of each node that has one, by the node's name.
+    pub node_hosts: BTreeMap<String, String>,
 }
 
 /// Reads the overview, and lines that describe the routes to the API servers. Changes nothing and
@@ -161,8 +167,10 @@ pub async fn survey_cluster(site: &ClusterSite) -> ClusterSurvey {
         (overview, CertificateListing::default())
     });
 
+    let node_hosts = reader.decide(|state| map_nodes_to_hosts(site, state)).await;
     let kube = overview.kubernetes.as_ref().and(reader.find_open_kube());
     ClusterSurvey {
+        node_hosts: node_hosts.unwrap_or_default(),
         kube: kube.cloned(),
         overview,
         certificates,

@@ -16,7 +16,7 @@ use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::groups;
 use kopsrun_steps::create::{ClusterPresence, find_cluster};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Returns the overview, and every certificate that was read. It leaves out the `workers` that
@@ -79,6 +79,26 @@ pub(crate) fn build_overview(
         findings,
     };
     Ok((overview, listing))
+}
+
+/// Returns the inventory host of each node that has one, by the node's name.
+pub(super) fn map_nodes_to_hosts(
+    site: &ClusterSite,
+    state: &ClusterState,
+) -> PlanResult<BTreeMap<String, String>> {
+    let nodes = state.nodes()?;
+    let names: BTreeSet<&str> = nodes.iter().map(node::name).collect();
+
+    let mut hosts = BTreeMap::new();
+    for host in groups::control_planes_and_workers(site) {
+        // A search reads all nodes, so it is kept for the hosts that need it.
+        if names.contains(host.as_str()) {
+            hosts.insert(host.clone(), host);
+        } else if let Some(found) = state.find_node(site, nodes, &host) {
+            hosts.entry(node::name(found).to_owned()).or_insert(host);
+        }
+    }
+    Ok(hosts)
 }
 
 /// Returns lines that describe how nodes reach the API server. Slow hosts are left out.
@@ -167,6 +187,7 @@ fn describe_kubernetes(site: &ClusterSite, state: &ClusterState) -> PlanResult<K
             roles: roles.list_roles(node),
             version: kubelet_version(node).use_for_display().to_owned(),
             address: address.unwrap_or_default().to_owned(),
+            zone: node::zone(node),
             cordoned: cordoned_by(node),
             taints: taints(node),
         }

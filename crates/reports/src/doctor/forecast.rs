@@ -4,9 +4,11 @@
 use super::FindingSeverity::{Fine, Warning};
 use super::loss_effects::{ServerLayout, ServerLoss, StoredData};
 use super::{DoctorFinding, FindingCheck, hosts};
+use crate::cluster_status::overview::list_routes;
 use crate::finding::join_lines;
 use kopsrun_cluster::kube::is_ready;
-use kopsrun_facts::node;
+use kopsrun_facts::data_copies::ApplicationData;
+use kopsrun_facts::{api_route, node};
 use kopsrun_operations::recovery::forecast_recovery;
 use kopsrun_operations::replace_node::forecast_replacement;
 use kopsrun_operations::upgrade::forecast_upgrade;
@@ -85,6 +87,32 @@ impl LossForecast {
             }
         }
     }
+}
+
+/// The forecasts, with two facts that they rest on.
+#[derive(Debug, Default)]
+pub struct LossOutlook {
+    pub losses: Vec<LossForecast>,
+    /// Each distinct route to the API servers, with the number of nodes that use it.
+    pub routes: Vec<(String, usize)>,
+    /// The copies of the applications' data, or `None` if they are unknown.
+    pub data: Option<ApplicationData>,
+}
+
+pub(super) fn build_outlook(cx: &RunContext, state: &ClusterState) -> PlanResult<LossOutlook> {
+    let losses = predict_losses(cx, state)?;
+    if losses.is_empty() {
+        return Ok(LossOutlook::default());
+    }
+
+    // The forecasts have read both already.
+    let routes = list_routes(&groups::control_planes_and_workers(&cx.site), state)?;
+    let routes = api_route::group_routes(&cx.site, &routes).into_iter();
+    Ok(LossOutlook {
+        losses,
+        routes: routes.map(|(way, hosts)| (way, hosts.len())).collect(),
+        data: state.data_copies().attempt()?.ok().cloned(),
+    })
 }
 
 pub(super) struct ClusterForecast {
@@ -189,10 +217,7 @@ impl WorkerSamples {
 }
 
 /// Returns a forecast for each working machine, and for each zone if there are several.
-pub(super) fn predict_losses(
-    cx: &RunContext,
-    state: &ClusterState,
-) -> PlanResult<Vec<LossForecast>> {
+fn predict_losses(cx: &RunContext, state: &ClusterState) -> PlanResult<Vec<LossForecast>> {
     let machines = list_machines(&cx.site, state)?;
     if machines.is_empty() {
         return Ok(Vec::new());

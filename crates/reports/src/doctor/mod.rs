@@ -19,7 +19,7 @@ mod routes;
 mod workloads;
 
 pub use super::finding::{DoctorFinding, FindingCheck, FindingSeverity, FindingSubject};
-pub use forecast::{LossForecast, LossScope, RecoveryPath};
+pub use forecast::{LossForecast, LossOutlook, LossScope, RecoveryPath};
 
 use super::ReportRun;
 use super::cluster_status::overview::build_overview;
@@ -61,16 +61,16 @@ pub async fn run_checks(site: &ClusterSite) -> DoctorReport {
     }
 }
 
-/// Reads only what the loss of each machine and zone would do. The list is empty if Kubernetes or
+/// Reads only what the loss of each machine and zone would do. The result is empty if Kubernetes or
 /// etcd is down.
 ///
 /// # Errors
 /// No temporary directory can be written, or a fact about the whole cluster can't be read.
-pub async fn forecast_losses(site: &ClusterSite) -> Result<Vec<LossForecast>, OperationError> {
+pub async fn forecast_losses(site: &ClusterSite) -> Result<LossOutlook, OperationError> {
     let run = ReportRun::start(site).await?;
     let mut reader = StateReader::new(&run.cx);
-    let losses = reader.decide(|state| forecast::predict_losses(&run.cx, state));
-    Ok(losses.await?)
+    let outlook = reader.decide(|state| forecast::build_outlook(&run.cx, state));
+    Ok(outlook.await?)
 }
 
 /// Does the work of [`run_checks`] with a `reader` that keeps the facts.

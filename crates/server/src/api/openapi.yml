@@ -59,6 +59,7 @@ components:
         roles: {type: array, items: {type: string}}
         version: {type: string}
         address: {type: string}
+        zone: {type: string}
         cordoned: {type: [object, 'null']}
         taints: {type: array, items: {type: object}}
     kubernetes:

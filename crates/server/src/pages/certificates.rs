@@ -59,7 +59,7 @@ pub(super) async fn show(page: PageRequest) -> Response {
     let counts = context! {
         total => shown.len() + good.len(),
         bad => shown.len(),
-        next_days => good.iter().map(|one| one.days).min(),
+        next_days => seen.overview.certificate.as_ref().map(|next| next.days),
         is_rotating => seen.overview.is_rotating,
         ..page.operation_forms(operations)
     };
@@ -67,7 +67,8 @@ pub(super) async fn show(page: PageRequest) -> Response {
         shown.extend(good);
     }
     let values = context! {
-        axis => Serde(charts::axis(&listing.certificates)),
+        plot => Serde(charts::draw_certificates(listing)),
+        unread_hosts => seen.count_unread_hosts(),
         certificates => Serde(&shown),
         unread => Serde(&listing.unread),
         all => page.wants_all(),

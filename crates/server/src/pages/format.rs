@@ -1,7 +1,10 @@
 //! Times, lengths and sizes in words.
 
+use super::charts::StatusTone;
 use jiff::{SignedDuration, Timestamp};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::wording::{count_of, format_duration};
+use minijinja::value::Serde;
 use minijinja::{Environment, Value};
 
 pub(super) fn filters(environment: &mut Environment<'static>) {
@@ -21,6 +24,15 @@ pub(super) fn filters(environment: &mut Environment<'static>) {
     environment.add_filter("count_of", |count: i64, noun: &str| count_of(count, noun));
     environment.add_filter("bytes", bytes);
     environment.add_filter("plain", shorten_command);
+    environment.add_filter("tone_of_run", |state: &str| {
+        Value::from(Serde(StatusTone::from_run_state(state)))
+    });
+    environment.add_filter("tone_of_days", |days: i64| {
+        Value::from(Serde(StatusTone::from_days_left(days)))
+    });
+    environment.add_test("impact", |note: &str| {
+        PlanImpact::split_note(note).is_some()
+    });
 }
 
 /// `live.js` puts it into the reader's time zone. Text that is no time stays text, and is escaped.

@@ -35,9 +35,16 @@ pub(super) async fn show(page: PageRequest) -> Response {
     let names = kubernetes
         .flat_map(|all| &all.nodes)
         .map(|node| node.name.clone());
+    let incidents = status.iter().flat_map(|status| &status.incidents);
+    let incidents = incidents.map(|(node, incident)| {
+        let state = incident.phase.describe();
+        context! { node => node.as_str(), state => state, ..Value::from(Serde(incident)) }
+    });
     let values = context! {
+        incidents => incidents.collect::<Vec<_>>(),
         healing => Serde(status),
-        hidden => seen.as_ref().and_then(|seen| seen.healing_hidden.as_deref()),
+        is_unreadable => seen.as_ref().is_some_and(|seen| seen.healing_hidden.is_some()),
+        hidden => seen.as_ref().filter(|seen| seen.kube.is_some()).and_then(|seen| seen.healing_hidden.as_deref()),
         mode => Serde(local.map(|local| local.settings.mode)),
         probed => Serde(latest.map(|(at, _)| at)),
         is_storm => latest.is_some_and(|(_, storm)| storm),
@@ -99,7 +106,8 @@ fn describe_decision(settings: &HealSettings, decision: &NodeDecision) -> Value 
         health => decision.verdict.to_string(),
         class => match decision.verdict {
             Diagnosis::Well => "good",
-            Diagnosis::Suspect(_) | Diagnosis::Unknown(_) => "warn",
+            Diagnosis::Suspect(_) => "warn",
+            Diagnosis::Unknown(_) => "unknown",
             Diagnosis::Sick { .. } | Diagnosis::Gone => "bad",
         },
         step => step,

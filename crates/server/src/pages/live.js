@@ -1,4 +1,4 @@
-// Keeps the page true: asks for it again, and puts in place only what has changed, so that nobody loses his place.
+// Keeps the page true: asks for it again, and puts in place only what has changed, so that readers keep their place.
 const PAUSE = 5000;
 const main = document.querySelector('main');
 let asking = false;
@@ -12,6 +12,12 @@ const opened = new Map([[location.hash.slice(1), true]]);
 document.addEventListener('click', ({ target }) => {
   const details = target.closest('summary')?.parentElement;
   if (details?.id) opened.set(details.id, !details.open);
+});
+
+// A link to a form opens it.
+addEventListener('hashchange', () => {
+  opened.set(location.hash.slice(1), true);
+  adapt(document);
 });
 
 // Swedish writes times as ISO 8601 does.
@@ -28,25 +34,18 @@ function adapt(page) {
   }
 }
 
-const identity = (node) => `${node.nodeName} ${node.id ?? ''} ${node.getAttribute?.('action') ?? ''}`;
-
 // Elements stay where they can, and with them the focus and what was typed.
-function change(old, now) {
-  if (old.isEqualNode(now)) return;
-  if (old.nodeType !== Node.ELEMENT_NODE) { old.data = now.data; return; }
-  for (const name of old.getAttributeNames()) if (!now.hasAttribute(name)) old.removeAttribute(name);
-  for (const { name, value } of now.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
-  const unused = new Map([...old.childNodes].map((child) => [identity(child), []]));
-  for (const child of old.childNodes) unused.get(identity(child)).push(child);
-  const pairs = [...now.childNodes].map((child) => [unused.get(identity(child))?.shift(), child]);
-  for (const child of [...unused.values()].flat()) child.remove();
-  let next = old.firstChild;
-  for (const [kept, child] of pairs) {
-    if (kept) change(kept, child);
-    if (kept && kept === next) next = next.nextSibling;
-    else old.insertBefore(kept ?? child, next);
-  }
-}
+const MORPH = {
+  callbacks: {
+    beforeAttributeUpdated: (name, element) => element.type === 'hidden' || !(element.matches('input, option') && ['value', 'checked', 'selected'].includes(name)),
+    // A plot's children are those of its script.
+    beforeNodeMorphed(old, now) {
+      if (!old.dataset?.plot) return true;
+      old.dataset.plot = now.dataset.plot;
+      return false;
+    },
+  },
+};
 
 async function refresh() {
   if (isBusy() || 'static' in main.dataset) return;
@@ -59,7 +58,8 @@ async function refresh() {
     if (!answer.ok) throw new Error(answer.status);
     const page = new DOMParser().parseFromString(await answer.text(), 'text/html');
     adapt(page);
-    change(main, page.querySelector('main'));
+    Idiomorph.morph(main, page.querySelector('main'), MORPH);
+    document.dispatchEvent(new Event('refreshed'));
     offline.hidden = true;
   } catch {
     offline.hidden = false;

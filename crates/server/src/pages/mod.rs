@@ -6,8 +6,10 @@ mod certificates;
 mod charts;
 mod cluster;
 mod drift;
+mod forecast;
 mod format;
 mod healing;
+mod history;
 mod node;
 mod node_list;
 mod objects;
@@ -15,6 +17,8 @@ mod operations;
 mod report;
 mod request;
 mod runs;
+mod timeline;
+mod topology;
 
 pub use report::{WrittenReport, report};
 
@@ -42,6 +46,11 @@ static TEMPLATES: LazyLock<Environment<'static>> = LazyLock::new(|| {
         "alone.html",
         "report.md",
         "parts.html",
+        "drawings.html",
+        "vendor/icons.svg",
+        "topology.html",
+        "plan.html",
+        "history.html",
         "login.html",
         "trouble.html",
         "cluster.html",
@@ -78,6 +87,7 @@ pub fn router(gate: Arc<Authenticator>) -> Router<Arc<ClusterService>> {
     Router::new()
         .route("/", get(cluster::show))
         .route("/nodes/{name}", get(node::show))
+        .route("/history", get(history::show))
         .route("/drift", get(drift::show))
         .route("/runs", get(runs::list))
         .route("/runs/{id}", get(runs::show))
@@ -184,9 +194,19 @@ async fn sign_out(State(gate): State<Arc<Authenticator>>, headers: HeaderMap) ->
 }
 
 async fn file(Path(name): Path<String>) -> Response {
+    const STYLE: &str = "text/css; charset=utf-8";
+    const SCRIPT: &str = "text/javascript; charset=utf-8";
     let (kind, text) = match name.as_str() {
-        "style.css" => ("text/css; charset=utf-8", include_str!("style.css")),
-        "live.js" => ("text/javascript; charset=utf-8", include_str!("live.js")),
+        "style.css" => (STYLE, include_str!("style.css")),
+        "live.js" => (SCRIPT, include_str!("live.js")),
+        "plot.js" => (SCRIPT, include_str!("plot.js")),
+        "idiomorph.js" => (SCRIPT, include_str!("vendor/idiomorph.min.js")),
+        "uplot.js" => (SCRIPT, include_str!("vendor/uplot.min.js")),
+        "uplot.css" => (STYLE, include_str!("vendor/uplot.min.css")),
+        "licenses.txt" => (
+            "text/plain; charset=utf-8",
+            include_str!("vendor/licenses.txt"),
+        ),
         "icon.svg" => ("image/svg+xml", include_str!("icon.svg")),
         _ => return super::api::error_response(StatusCode::NOT_FOUND, "not found"),
     };

@@ -1,12 +1,13 @@
 //! One node: its conditions, capacity and pods as they are now, and the operations that fit.
 
-use super::healing;
 use super::request::PageRequest;
+use super::{forecast, healing, topology};
 use crate::service::ApiError;
 use axum::extract::Path;
 use axum::response::Response;
 use kopsrun_cluster::kube::{self, KubeClient, KubeError, Node, Pod};
 use kopsrun_facts::{capacity, fence, node};
+use kopsrun_reports::doctor::LossScope;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use minijinja::value::Serde;
 use minijinja::{Value, context};
@@ -14,6 +15,7 @@ use std::time::Duration;
 
 /// The page and its operations are needed most when the API server hangs.
 const PATIENCE: Duration = Duration::from_secs(5);
+const NO_ANSWER: &str = "the API server does not answer";
 
 #[derive(Default)]
 struct LiveNode {
@@ -25,7 +27,11 @@ struct LiveNode {
 
 /// Reads the node or the host `name`. Fails if it is unknown whether the host has a node.
 async fn read_node(site: &ClusterSite, api: &KubeClient, name: &str) -> Result<LiveNode, String> {
-    let describe = |error: KubeError| error.to_string();
+    // The client's own words say nothing to an operator.
+    let describe = |error: KubeError| {
+        tracing::debug!("cannot read the node {name}: {error}");
+        "the request to the API server has failed".to_owned()
+    };
     let is_host = site.inventory.has_host(name);
     let mut live = LiveNode::default();
     if is_host {
@@ -58,9 +64,10 @@ pub(super) async fn show(page: PageRequest, Path(name): Path<String>) -> Respons
     let read = match seen.as_ref().and_then(|seen| seen.kube.as_ref()) {
         Some(api) => match tokio::time::timeout(PATIENCE, read_node(site, api, &name)).await {
             Ok(read) => read,
-            Err(_) => Err("the API server does not answer".to_owned()),
+            Err(_) => Err(NO_ANSWER.to_owned()),
         },
-        None => Err("the API server is unreachable".to_owned()),
+        None if seen.is_none() => Err("the first check of the cluster is running".to_owned()),
+        None => Err(NO_ANSWER.to_owned()),
     };
     let unread = read.as_ref().err().cloned();
     let live = read.unwrap_or_default();
@@ -84,7 +91,19 @@ pub(super) async fn show(page: PageRequest, Path(name): Path<String>) -> Respons
         }
     }
     let name = live.node.as_ref().map_or(name.as_str(), node::name);
+    let mut tiles = topology::list_tiles(site, seen.as_deref()).into_iter();
+    let tile = tiles.find(|tile| tile.name == name || host.is_some() && tile.host == host);
+    let latest = page.service.loss_cache.latest();
+    let is_current = seen.as_ref().is_some_and(|seen| latest.is_current(seen));
+    let scope = host.clone().map(LossScope::Host);
+    let mut losses = latest.outlook.losses.iter();
+    let loss = losses.find(|loss| is_current && Some(&loss.scope) == scope.as_ref());
+    let data = latest.outlook.data.as_ref().filter(|_| is_current);
     let values = context! {
+        tile => Serde(tile),
+        loss => loss.map(|loss| forecast::describe_loss(loss, page.is_operator())),
+        predicted => Serde(latest.made.filter(|_| is_current)),
+        data => data.map(|data| forecast::describe_copies(data, Some(name))),
         name => name,
         host => host,
         unread => unread,
@@ -100,12 +119,13 @@ pub(super) async fn show(page: PageRequest, Path(name): Path<String>) -> Respons
 fn fitting_operations(node: Option<&Node>, is_read: bool) -> &'static [&'static str] {
     match node {
         None if is_read => &["add-node", "replace-node"],
-        None => &["replace-node"],
+        // Nothing says that this node is the cause.
+        None => &["recover", "replace-node"],
         Some(node) if !kube::is_ready(node) => &["replace-node", "drain", "remove-node"],
         Some(node) if kube::cordoned_by(node).is_some() => {
-            &["uncordon", "drain", "replace-node", "remove-node"]
+            &["uncordon", "drain", "patch", "replace-node", "remove-node"]
         }
-        Some(_) => &["drain", "cordon", "replace-node", "remove-node"],
+        Some(_) => &["patch", "drain", "cordon", "replace-node", "remove-node"],
     }
 }
 

@@ -37,7 +37,7 @@ fn has_word(node: &NodeLine, word: &str) -> bool {
     } else {
         "notready"
     };
-    let texts = [&node.name, &node.version, &node.address].into_iter();
+    let texts = [&node.name, &node.version, &node.address, &node.zone].into_iter();
     let mut texts = (texts.chain(&node.roles)).chain(node.taints.iter().map(|taint| &taint.key));
     word == state
         || word == "cordoned" && node.cordoned.is_some()
@@ -102,11 +102,9 @@ mod tests {
         let node = |number: usize| NodeLine {
             name: format!("w{number:04}"),
             ready: if number == 4321 { "Unknown" } else { "True" }.to_owned(),
-            roles: Vec::new(),
             version: if number == 77 { "v1.34.9" } else { "v1.34.10" }.to_owned(),
             address: format!("10.1.{}.{}", number / 250, number % 250),
-            cordoned: None,
-            taints: Vec::new(),
+            ..crate::cluster_cache::tests::make_node("")
         };
         (0..5000).map(node).collect()
     }
@@ -137,7 +135,7 @@ mod tests {
         let template = super::super::TEMPLATES.get_template("node_list.html");
         let values = minijinja::context! { list => list };
         let text = template.and_then(|one| one.render(values)).expect("a page");
-        assert_eq!(text.matches("<th scope=\"row\">").count(), SHORT);
+        assert_eq!(text.matches("<th scope=\"row\"").count(), SHORT);
         for part in [
             "1000 nodes",
             "page 2 of 10",

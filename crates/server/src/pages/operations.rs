@@ -10,7 +10,7 @@ use minijinja::value::Serde;
 const GROUPS: [(&str, &[&str]); 6] = [
     (
         "Maintenance",
-        &["apply", "upgrade", "drain", "cordon", "uncordon"],
+        &["patch", "upgrade", "apply", "drain", "cordon", "uncordon"],
     ),
     (
         "Nodes",
@@ -36,7 +36,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
         ],
     ),
     ("Playbooks", &[]),
-    ("Last resort", &["restore-etcd"]),
+    ("When the cluster is down", &["recover", "restore-etcd"]),
 ];
 
 pub(super) async fn show(page: PageRequest) -> Response {

@@ -1,6 +1,6 @@
 //! A run as one file, which needs neither the daemon nor other files.
 
-use super::{TEMPLATES, charts, format};
+use super::{TEMPLATES, format, timeline};
 use crate::run_details::from_events;
 use kopsrun_journal::{EventRecord, RunSummary};
 use minijinja::value::Serde;
@@ -18,8 +18,7 @@ pub fn report(
     form: WrittenReport,
 ) -> Result<String, Error> {
     let mut details = from_events(run, records);
-    let plan = details.plan.as_ref();
-    let curve = plan.and_then(|plan| charts::curve(&plan.steps));
+    let timelines = timeline::draw_timelines(&details);
     details.run.line = format::shorten_command(&details.run.line);
     let plays = std::mem::take(&mut details.plays);
     let name = match form {
@@ -31,7 +30,7 @@ pub fn report(
         style => include_str!("style.css"),
         run => Serde(&details),
         plays => Serde(&plays),
-        curve => Serde(&curve),
+        timelines => Serde(timelines),
     })
 }
 
@@ -47,6 +46,7 @@ mod tests {
         let lines = r#"
             {"event":"plan","title":"Remove <b>node4</b>","steps":[
                 {"id":"delete","title":"Delete","sentence":"It is gone","done":false,"point_of_no_return":true}]}
+            {"event":"step_started","step":"delete","title":"Delete"}
             {"event":"step_failed","step":"delete","message":"<script>alert(1)</script>","hints":[],"duration":1.5}
             {"event":"run_finished","end":"failed","exit_code":2,"message":"it failed","next":["kopsrun resume"]}"#;
         let (run, records) = read_finished_run(meta, lines, RunEnd::Failed);
@@ -55,7 +55,9 @@ mod tests {
             assert!(!html.contains(word), "{word} in {html}");
         }
         assert!(
-            html.contains("kopsrun resume") && html.contains("<style>"),
+            ["kopsrun resume", "<style>", "class=\"lane\""]
+                .iter()
+                .all(|part| html.contains(part)),
             "{html}"
         );
         let text = report(&run, &records, WrittenReport::Markdown).expect("a text");

@@ -64,7 +64,9 @@ impl PageRequest {
         let find = |name: &&str| offers.iter().find(|offer| offer.name == *name);
         let offers: Vec<_> = names.iter().filter_map(find).collect();
         let hosts = self.service.site.inventory.hosts();
-        let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
+        // A list of thousands in each form would be megabytes. Without one, the name is typed.
+        let listed = if hosts.len() > SHORT { &[] } else { &hosts[..] };
+        let hosts: Vec<String> = listed.iter().map(ToString::to_string).collect();
         context! { offers => Serde(&offers), hosts => hosts }
     }
 

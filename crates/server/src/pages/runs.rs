@@ -1,7 +1,7 @@
 //! The list of runs, and one run.
 
 use super::request::{PageRequest, SHORT};
-use super::{charts, format};
+use super::{format, timeline};
 use crate::run_details::{RunDetails, RunRow};
 use axum::extract::Path;
 use axum::response::Response;
@@ -69,8 +69,7 @@ pub(super) async fn show(page: PageRequest, Path(id): Path<String>) -> Response 
             room -= play.tasks.len();
         }
     }
-    let plan = details.plan.as_ref();
-    let curve = plan.and_then(|plan| charts::curve(&plan.steps));
+    let timelines = timeline::draw_timelines(&details);
     let again = apply_plan_form(&page, &details);
     let key = UnconfirmedKey::from_record(&page.service.site.runs.entry(&details.run.id));
     details.run.line = format::shorten_command(&details.run.line);
@@ -78,7 +77,7 @@ pub(super) async fn show(page: PageRequest, Path(id): Path<String>) -> Response 
     let values = context! {
         run => Serde(&details),
         plays => Serde(&plays),
-        curve => Serde(&curve),
+        timelines => Serde(timelines),
         earlier => hidden.iter().sum::<usize>(),
         hidden => hidden,
         again => again,
@@ -99,5 +98,8 @@ fn apply_plan_form(page: &PageRequest, details: &RunDetails) -> Option<Value> {
         apply::COMMAND => details.exit_code == Some(apply::DRIFT_CODE),
         _ => details.exit_code == Some(0),
     };
-    (same && has_plan).then(|| context! { name => name, values => values })
+    // A patch may have nothing to install, and a recovery nothing to do.
+    let mut plans = details.earlier_plans.iter().chain(&details.plan);
+    let has_work = name == apply::COMMAND || plans.any(|plan| !plan.steps.is_empty());
+    (same && has_plan && has_work).then(|| context! { name => name, values => values })
 }
