@@ -65,6 +65,7 @@ pub(super) async fn show(page: PageRequest) -> Response {
         has_forecast => outlook.is_some_and(|outlook| !outlook.losses.is_empty()),
         data => data.map(|data| forecast::describe_copies(data, None)),
         history => recent,
+        has_stores => !service.site.places().stores.is_empty(),
         since => Serde(since),
         ..overview
     };

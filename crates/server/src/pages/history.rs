@@ -15,6 +15,8 @@ use std::collections::BTreeSet;
 
 /// The runs that are drawn. A schedule may start one every minute.
 const MOST_RUNS: usize = 1000;
+/// A problem that begins later is a new failure, also if the earlier one still lasts.
+const SAME_FAILURE: SignedDuration = SignedDuration::from_mins(5);
 /// The points of the plot of etcd's size.
 const MOST_POINTS: usize = 360;
 
@@ -89,24 +91,33 @@ struct HistoryEntry {
     #[serde(skip)]
     ended: Timestamp,
     text: String,
+    /// The other messages of an incident.
+    symptoms: Vec<String>,
     link: Option<String>,
     tone: StatusTone,
     state: &'static str,
 }
 
 impl HistoryEntry {
-    fn from_incident(incident: &ClusterIncident, now: Timestamp) -> Self {
-        let ended = incident.ended.unwrap_or(now);
-        Self {
+    /// Returns one entry for the problems of one failure, or `None` if there are none. The first
+    /// that names a node gives the text.
+    fn from_incidents(group: &[&ClusterIncident], now: Timestamp) -> Option<Self> {
+        let first = group.first()?;
+        let main = group.iter().find(|one| one.node.is_some()).unwrap_or(first);
+        let ended = group.iter().map(|one| one.ended.unwrap_or(now)).max()?;
+        let is_resolved = group.iter().all(|one| one.ended.is_some());
+        let others = group.iter().filter(|one| *one != main);
+        Some(Self {
             kind: HistoryLane::Incidents,
-            began: incident.began,
-            seconds: Some(ended.duration_since(incident.began).as_secs_f64()),
+            began: first.began,
+            seconds: Some(ended.duration_since(first.began).as_secs_f64()),
             ended,
-            text: incident.message.clone(),
-            link: incident.node.as_ref().map(|node| format!("/nodes/{node}")),
+            text: main.message.clone(),
+            symptoms: others.map(|one| one.message.clone()).collect(),
+            link: main.node.as_ref().map(|node| format!("/nodes/{node}")),
             tone: StatusTone::Bad,
-            state: incident.ended.map_or("ongoing", |_| "resolved"),
-        }
+            state: if is_resolved { "resolved" } else { "ongoing" },
+        })
     }
 
     fn from_run(run: &RunRow) -> Self {
@@ -117,6 +128,7 @@ impl HistoryEntry {
             seconds: Some(run.seconds),
             ended: run.started.checked_add(duration).unwrap_or(run.started),
             text: shorten_command(&run.line),
+            symptoms: Vec::new(),
             link: (!run.elsewhere).then(|| format!("/runs/{}", run.id)),
             tone: StatusTone::from_run_state(run.state),
             state: run.state,
@@ -131,6 +143,7 @@ impl HistoryEntry {
             seconds: None,
             ended: at,
             text: backup.set.clone(),
+            symptoms: Vec::new(),
             link: Some(format!("/backups/{}", backup.set)),
             tone,
             state,
@@ -162,6 +175,26 @@ impl HistoryEntry {
     }
 }
 
+/// Joins the problems of one failure: a dead machine fails several checks, one after the other.
+/// `incidents` has the oldest first.
+fn group_incidents(incidents: &[ClusterIncident]) -> Vec<Vec<&ClusterIncident>> {
+    let mut groups: Vec<Vec<&ClusterIncident>> = Vec::new();
+    for incident in incidents {
+        let is_open =
+            |other: &&ClusterIncident| other.ended.is_none_or(|ended| ended >= incident.began);
+        match groups.last_mut() {
+            Some(group)
+                if incident.began.duration_since(group[0].began) < SAME_FAILURE
+                    && group.iter().any(is_open) =>
+            {
+                group.push(incident);
+            }
+            _ => groups.push(vec![incident]),
+        }
+    }
+    groups
+}
+
 /// Returns the entries that reach into the axis, the newest first.
 fn list_entries(
     history: &ClusterHistory,
@@ -170,9 +203,10 @@ fn list_entries(
     axis: TimeAxis,
     now: Timestamp,
 ) -> Vec<HistoryEntry> {
-    let incidents = history.incidents.iter();
-    let mut entries: Vec<_> = incidents
-        .map(|incident| HistoryEntry::from_incident(incident, now))
+    let groups = group_incidents(&history.incidents);
+    let mut entries: Vec<_> = groups
+        .iter()
+        .filter_map(|group| HistoryEntry::from_incidents(group, now))
         .chain(runs.iter().map(HistoryEntry::from_run))
         .chain(backups.iter().flat_map(HistoryEntry::from_backup))
         .filter(|entry| entry.ended >= axis.begin)
@@ -325,6 +359,18 @@ pub(super) async fn show(page: PageRequest) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lasting_problem_does_not_hide_a_later_failure() {
+        let incident = |minute: i64| {
+            let began = Timestamp::UNIX_EPOCH + SignedDuration::from_mins(minute);
+            let fields = serde_json::json!({ "source": "node", "message": "", "began": began });
+            serde_json::from_value(fields).expect("an incident")
+        };
+        let incidents = [0, 1, 60].map(incident);
+        let sizes: Vec<_> = group_incidents(&incidents).iter().map(Vec::len).collect();
+        assert_eq!(sizes, [2, 1]);
+    }
 
     #[test]
     fn no_line_crosses_a_time_without_samples() {

@@ -101,6 +101,7 @@ pub(super) async fn show(page: PageRequest, Path(name): Path<String>) -> Respons
     let data = latest.outlook.data.as_ref().filter(|_| is_current);
     let values = context! {
         tile => Serde(tile),
+        has_no_tolerance => seen.as_ref().and_then(|seen| seen.overview.etcd.as_ref()).is_some_and(|etcd| etcd.view.voters().tolerance() == 0),
         loss => loss.map(|loss| forecast::describe_loss(loss, page.is_operator())),
         predicted => Serde(latest.made.filter(|_| is_current)),
         data => data.map(|data| forecast::describe_copies(data, Some(name))),
