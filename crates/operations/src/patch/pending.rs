@@ -63,7 +63,8 @@ pub(super) fn write_counts(cx: &RunContext, change: &SystemChange) {
 pub fn list_pending_updates(site: &ClusterSite) -> BTreeMap<String, PendingUpdates> {
     let runs = kopsrun_journal::list_since(&site.runs, Timestamp::now() - MAX_AGE);
     let mut pending = BTreeMap::new();
-    for run in runs.unwrap_or_default() {
+    let runs = runs.unwrap_or_default().into_iter();
+    for run in runs.filter(|run| run.meta.command == super::COMMAND) {
         let Ok(Some(counts)) = read_intent::<UpdateCounts>(site, &run.meta.id, FILE) else {
             continue;
         };
