@@ -27,10 +27,10 @@ pub struct LatestForecast {
 }
 
 impl LatestForecast {
-    /// Returns false if the cluster has changed since. "etcd keeps its quorum" is no longer true
-    /// once another member has died.
-    pub fn is_current(&self, seen: &ClusterSnapshot) -> bool {
-        self.health == Some(hash_health(seen))
+    /// Returns the outlook, or `None` if the cluster has changed since or was not seen yet. "etcd
+    /// keeps its quorum" is no longer true once another member has died.
+    pub fn find_current(&self, seen: Option<&ClusterSnapshot>) -> Option<&LossOutlook> {
+        (self.health == Some(hash_health(seen?))).then_some(&self.outlook)
     }
 }
 
@@ -72,7 +72,8 @@ impl LossCache {
                 // A new backup may add a recovery path. Until then the old forecast is only careful.
                 let newest = seen.overview.backup.as_ref();
                 let newest = newest.map(|backup| (backup.newest.clone(), backup.verified.clone()));
-                let is_same = self.latest().is_current(&seen) && newest == backups;
+                let is_same =
+                    self.latest().find_current(Some(&seen)).is_some() && newest == backups;
                 let began = Instant::now();
                 if began < due && (is_busy || is_same) {
                     continue;

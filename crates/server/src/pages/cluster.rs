@@ -30,8 +30,7 @@ pub(super) async fn show(page: PageRequest) -> Response {
     let is_outdated = change.is_some_and(|at| service.cluster_cache.refresh_after(at));
 
     let latest = service.loss_cache.latest();
-    let is_current = seen.as_ref().is_some_and(|seen| latest.is_current(seen));
-    let outlook = is_current.then_some(&latest.outlook);
+    let outlook = latest.find_current(seen.as_deref());
     let mut tiles = topology::list_tiles(&service.site, seen.as_deref());
     if let Some(outlook) = outlook {
         topology::add_forecast(&mut tiles, outlook);

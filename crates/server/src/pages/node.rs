@@ -94,16 +94,16 @@ pub(super) async fn show(page: PageRequest, Path(name): Path<String>) -> Respons
     let mut tiles = topology::list_tiles(site, seen.as_deref()).into_iter();
     let tile = tiles.find(|tile| tile.name == name || host.is_some() && tile.host == host);
     let latest = page.service.loss_cache.latest();
-    let is_current = seen.as_ref().is_some_and(|seen| latest.is_current(seen));
+    let outlook = latest.find_current(seen.as_deref());
     let scope = host.clone().map(LossScope::Host);
-    let mut losses = latest.outlook.losses.iter();
-    let loss = losses.find(|loss| is_current && Some(&loss.scope) == scope.as_ref());
-    let data = latest.outlook.data.as_ref().filter(|_| is_current);
+    let mut losses = outlook.iter().flat_map(|outlook| &outlook.losses);
+    let loss = losses.find(|loss| Some(&loss.scope) == scope.as_ref());
+    let data = outlook.and_then(|outlook| outlook.data.as_ref());
     let values = context! {
         tile => Serde(tile),
         has_no_tolerance => seen.as_ref().and_then(|seen| seen.overview.etcd.as_ref()).is_some_and(|etcd| etcd.view.voters().tolerance() == 0),
         loss => loss.map(|loss| forecast::describe_loss(loss, page.is_operator())),
-        predicted => Serde(latest.made.filter(|_| is_current)),
+        predicted => Serde(outlook.and(latest.made)),
         data => data.map(|data| forecast::describe_copies(data, Some(name))),
         name => name,
         host => host,
