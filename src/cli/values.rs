@@ -2,6 +2,7 @@
 //! docs/command-line.md describes.
 
 use jiff::{Span, SpanRelativeTo};
+use kopsrun_cluster::ReleaseVersion;
 use std::time::Duration;
 
 const SECONDS_PER_DAY: u64 = 86_400;
@@ -69,12 +70,10 @@ pub(crate) fn parse_validity(text: &str) -> Result<i64, String> {
 
 /// Checks a version such as `1.35` or `v1.35.2`, and returns it as it was typed.
 pub(crate) fn parse_version(text: &str) -> Result<String, String> {
-    let numbers: Vec<&str> = text.strip_prefix('v').unwrap_or(text).split('.').collect();
-    let is_number = |part: &&str| part.parse::<u16>().is_ok() && !part.starts_with('+');
-    if matches!(numbers.len(), 2 | 3) && numbers.iter().all(is_number) {
-        return Ok(text.to_owned());
+    match ReleaseVersion::parse_wanted(text) {
+        Some(_) => Ok(text.to_owned()),
+        None => Err("expected a version such as 1.35 or 1.35.2".to_owned()),
     }
-    Err("expected a version such as 1.35 or 1.35.2".to_owned())
 }
 
 #[cfg(test)]

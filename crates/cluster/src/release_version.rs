@@ -25,6 +25,15 @@ impl ReleaseVersion {
         })
     }
 
+    /// Parses a version as a person asks for it, such as `1.35` or `v1.35.2`, into its two or three
+    /// numbers.
+    pub fn parse_wanted(text: &str) -> Option<Vec<u32>> {
+        let parts = text.strip_prefix('v').unwrap_or(text).split('.');
+        let numbers = parts.map(|part| part.parse().ok().filter(|_| !part.starts_with('+')));
+        let numbers: Vec<u32> = numbers.collect::<Option<_>>()?;
+        matches!(numbers.len(), 2 | 3).then_some(numbers)
+    }
+
     /// Parses the tag of an image such as `registry.k8s.io/etcd:3.6.5-0`. A digest may follow it.
     pub fn parse_image(image: &str) -> Option<Self> {
         let name = image.split('@').next()?;

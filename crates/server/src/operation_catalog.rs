@@ -1,6 +1,7 @@
 //! What operators may start from the page or the API: kopsrun's own operations and the playbooks that the settings name. What is typed
 //! becomes values of known options, never words of its own.
 
+use kopsrun_cluster::ReleaseVersion;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -468,7 +469,7 @@ impl OperationForm {
                     "off" | "false" => None,
                     _ => return Err(format!("{name} must be true or false, not '{value}'")),
                 },
-                FieldKind::Version if is_version(value) => Some(option),
+                FieldKind::Version if ReleaseVersion::parse_wanted(value).is_some() => Some(option),
                 FieldKind::Version => {
                     return Err(format!("'{value}' is not a version like v1.34.2"));
                 }
@@ -523,11 +524,6 @@ impl OperationForm {
 fn is_set_name(text: &str) -> bool {
     let is_plain = |c: char| c.is_alphanumeric() || "-_.".contains(c);
     text.starts_with(char::is_alphanumeric) && text.chars().all(is_plain)
-}
-
-fn is_version(text: &str) -> bool {
-    let numbers: Vec<&str> = text.strip_prefix('v').unwrap_or(text).split('.').collect();
-    matches!(numbers.len(), 2 | 3) && numbers.iter().all(|number| number.parse::<u16>().is_ok())
 }
 
 #[cfg(test)]

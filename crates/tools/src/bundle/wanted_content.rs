@@ -141,16 +141,9 @@ fn list_own_images(
 }
 
 fn parse_version(text: &str) -> Result<Vec<u32>, OperationError> {
-    let numbers = text
-        .trim_start_matches('v')
-        .split('.')
-        .map(|number| number.parse().ok());
-    let numbers: Option<Vec<u32>> = numbers.collect();
-    numbers
-        .filter(|numbers| (2..=3).contains(&numbers.len()))
-        .ok_or_else(|| {
-            OperationError::new(format!("'{text}' is not a version like v1.35 or v1.35.1"))
-        })
+    ReleaseVersion::parse_wanted(text).ok_or_else(|| {
+        OperationError::new(format!("'{text}' is not a version like v1.35 or v1.35.1"))
+    })
 }
 
 fn newest_matching(wanted: &[u32], offered: &[ReleaseVersion]) -> Option<ReleaseVersion> {
