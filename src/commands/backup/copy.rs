@@ -40,7 +40,12 @@ pub(super) fn run(args: &CopyBackupArgs, context: &CommandContext) -> Result<u8,
     }
 
     let sets = args.operation.resolve_sets(&args.sets, context)?;
-    let record = begin("backup copy", &args.operation, context)?;
+    let record = begin(
+        "backup copy",
+        &context.command_line,
+        &args.operation,
+        context,
+    )?;
     block_on(context, async {
         let mut lines = Vec::new();
         let mut failed = false;

@@ -104,7 +104,7 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
         && !context.cancel.is_cancelled()
     {
         let drill = DrillArgs::for_set(set.manifest.set, args.operation.clone(), context);
-        code = code.max(super::drill::run(&drill, context)?);
+        code = code.max(super::drill::run(&drill, &[], context)?);
     }
 
     match args.job.keep {
@@ -114,7 +114,7 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
                 plan: false,
                 operation: args.operation.clone(),
             };
-            super::prune::run(&prune, context)
+            super::prune::run(&prune, &[], context)
         }
         _ => Ok(code),
     }
@@ -128,7 +128,12 @@ fn create_set(
     let site = args.operation.site_with_hosts(context)?;
     let hosts = hosts(&site, &args.operation)?;
     let key = args.job.encryption.choose_key(&args.operation, context)?;
-    let record = begin("backup create", &args.operation, context)?;
+    let record = begin(
+        "backup create",
+        &context.command_line,
+        &args.operation,
+        context,
+    )?;
 
     block_on(context, async {
         let replaces_key = matches!(key, KeyChoice::New(_))

@@ -123,7 +123,12 @@ impl DrillArgs {
     }
 }
 
-pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+/// Runs the command. `arguments` are for the run record, and empty within `backup create`.
+pub(super) fn run(
+    args: &DrillArgs,
+    arguments: &[String],
+    context: &CommandContext,
+) -> Result<u8, CliFailure> {
     let is_full = args.depth == DepthChoice::Cluster;
     if args.bundle.is_some() && !is_full {
         let why = "--bundle has no effect without --depth cluster";
@@ -141,7 +146,7 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
     let full = is_full.then(|| FullDrill::prepare(&site, &set, bundle, &args.operation, context));
     let full = full.transpose()?;
 
-    let record = begin("backup drill", &args.operation, context)?;
+    let record = begin("backup drill", arguments, &args.operation, context)?;
     block_on(context, async {
         let name = &set.manifest.set;
         let depth = if args.depth == DepthChoice::Etcd {

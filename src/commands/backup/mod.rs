@@ -60,8 +60,8 @@ pub(super) fn run(args: &BackupArgs, context: &CommandContext) -> Result<u8, Cli
         BackupCommand::Show(args) => list::show(args, context),
         BackupCommand::Diff(args) => diff::diff(args, context),
         BackupCommand::Copy(args) => copy::run(args, context),
-        BackupCommand::Drill(args) => drill::run(args, context),
-        BackupCommand::Prune(args) => prune::run(args, context),
+        BackupCommand::Drill(args) => drill::run(args, &context.command_line, context),
+        BackupCommand::Prune(args) => prune::run(args, &context.command_line, context),
         BackupCommand::Fetch(args) => list::fetch(args, context),
         BackupCommand::Import(args) => import::run(args, context),
         BackupCommand::Schedule(args) => schedule::run(args, context),
@@ -89,21 +89,14 @@ fn hosts(site: &ClusterSite, operation: &OperationArgs) -> Result<Vec<String>, C
     Ok(hosts.filter(|host| !is_store_only(host)).collect())
 }
 
-/// Creates the run record for the command `verb`.
+/// Creates the run record for the command `verb`, to which `arguments` were given.
 fn begin(
     verb: &str,
+    arguments: &[String],
     operation: &OperationArgs,
     context: &CommandContext,
 ) -> Result<RecordedRun, CliFailure> {
     let sources = context.named_sources(&operation.hosts);
-    // `backup create` also starts a drill and a prune. Its arguments are not theirs.
-    let typed = context.command_line.first();
-    let is_part = verb != "backup create" && typed.is_some_and(|word| word == "create");
-    let arguments = if is_part {
-        &[]
-    } else {
-        &context.command_line[..]
-    };
     run_record::create(verb, arguments, &sources, &operation.records, context)
 }
 

@@ -44,7 +44,12 @@ pub(super) struct PruneBackupsArgs {
     pub(super) operation: OperationArgs,
 }
 
-pub(super) fn run(args: &PruneBackupsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+/// Runs the command. `arguments` are for the run record, and empty within `backup create`.
+pub(super) fn run(
+    args: &PruneBackupsArgs,
+    arguments: &[String],
+    context: &CommandContext,
+) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
     block_on(context, async {
         let (all, listing_errors) = prune::plan_prune(&site, &args.keep).await?;
@@ -56,7 +61,7 @@ pub(super) fn run(args: &PruneBackupsArgs, context: &CommandContext) -> Result<u
             return fail_if_unlisted(listing_errors);
         }
 
-        let record = begin("backup prune", &args.operation, context)?;
+        let record = begin("backup prune", arguments, &args.operation, context)?;
         let removed = prune::remove(&site, &all, &LockHolder::from_run(record.meta())).await;
         let (end, exit_code, message) = match &removed {
             Ok(places) => {
