@@ -226,8 +226,7 @@ impl Operation for ControlPlaneMove<'_> {
 
     fn plan(&self, cx: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         let (old, new) = self.options.hosts();
-        let mut parent = cx.clone();
-        parent.site.shown_plan = None;
+        let parent = cx.without_shown_plan();
         let bind = |request: &OperationRequest, is_removal: bool| {
             Arc::new(MoveStep {
                 parent: parent.clone(),

@@ -91,6 +91,14 @@ impl RunContext {
         }
     }
 
+    /// Returns the same run for an operation that it starts. A plan that was shown names that
+    /// operation but has no steps for it, so there is nothing to compare them with.
+    pub fn without_shown_plan(&self) -> Self {
+        let mut cx = self.clone();
+        cx.site.shown_plan = None;
+        cx
+    }
+
     /// Returns the same run without its open clients, so that hosts which have come back are used.
     pub fn with_new_clients(&self) -> Self {
         self.with_clients(RunClients::default())

@@ -184,9 +184,8 @@ impl ApplyContext {
         facts: &DriftFacts,
         actions: &[ApplyAction],
     ) -> Result<RunContext, OperationError> {
-        let mut site = leaving_hosts::include_hosts(&self.cx.site, &list_leaving(facts, actions))?;
-        site.shown_plan = None;
-        Ok(self.cx.with_site(site))
+        let site = leaving_hosts::include_hosts(&self.cx.site, &list_leaving(facts, actions))?;
+        Ok(self.cx.with_site(site).without_shown_plan())
     }
 
     /// Returns the operation that performs `action`, or `None` if it has none, as for labels and

@@ -169,7 +169,8 @@ impl RecoverOptions {
                 Box::pin(self.fence_unreachable(cx)).await?;
             }
             let report = if has_begun {
-                self.run_action(&forget_shown_plan(cx), &action).await?
+                self.run_action(&cx.with_new_clients().without_shown_plan(), &action)
+                    .await?
             } else {
                 self.run_action(cx, &action).await?
             };
@@ -270,7 +271,9 @@ impl RecoverOptions {
             ..show_whole(&restore)
         };
         let (mut report, _) = if is_new {
-            child.run(&forget_shown_plan(cx)).await?
+            child
+                .run(&cx.with_new_clients().without_shown_plan())
+                .await?
         } else {
             child.run(cx).await?
         };
@@ -342,14 +345,6 @@ fn has_finished_action(cx: &RunContext) -> Result<bool, OperationError> {
             && ![recover_etcd::COMMAND, renew_certs::COMMAND].contains(&run.meta.command.as_str())
             && run.state == RunState::Ended(RunEnd::Done)
     }))
-}
-
-/// Returns the context for the operations after the first. A plan that was shown names them, but
-/// has no steps for them.
-fn forget_shown_plan(cx: &RunContext) -> RunContext {
-    let mut site = cx.site.clone();
-    site.shown_plan = None;
-    cx.with_site(site)
 }
 
 fn describe_actions(plan: &RecoveryPlan) -> String {
