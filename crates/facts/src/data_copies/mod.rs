@@ -12,6 +12,7 @@ pub use read::CopyReader;
 pub use rules::DEFAULT_TIMEOUT;
 
 use crate::volumes::LocalVolume;
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::wording::{count_of, list_some};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -256,8 +257,8 @@ impl ApplicationData {
         let nodes: BTreeSet<&str> = nodes.iter().copied().collect();
         self.describe_sets(|set| {
             let (left, case) = set.find_worst_outage(&nodes)?;
-            let warning = if left.count == 0 { "DOWNTIME: " } else { "" };
-            Some((warning, format!("{left} {case}")))
+            let impact = (left.count == 0).then_some(PlanImpact::Downtime);
+            Some((impact, format!("{left} {case}")))
         })
     }
 
@@ -268,29 +269,29 @@ impl ApplicationData {
                 return None;
             }
             let left = set.find_survivors(disks);
-            let warning = if left.count == 0 { "LOST: " } else { "" };
+            let impact = (left.count == 0).then_some(PlanImpact::Lost);
             Some((
-                warning,
+                impact,
                 format!("{left} without {}", list_some(&disks.nodes)),
             ))
         })
     }
 
-    /// Returns one note for all sets with the same fate. `find_fate` gives the beginning and the end
+    /// Returns one note for all sets with the same fate. `find_fate` gives the impact and the end
     /// of a set's note, or `None` if the plan doesn't touch the set.
     fn describe_sets(
         &self,
-        find_fate: impl Fn(&DataSet) -> Option<(&'static str, String)>,
+        find_fate: impl Fn(&DataSet) -> Option<(Option<PlanImpact>, String)>,
     ) -> Vec<String> {
         let mut alike = BTreeMap::<_, Vec<&str>>::new();
         let mut unhealthy = Vec::new();
         let mut limits = BTreeSet::new();
         for set in self.sets.values() {
-            let Some((warning, fate)) = find_fate(set) else {
+            let Some((impact, fate)) = find_fate(set) else {
                 continue;
             };
             let fate = format!("{}, {fate}", set.describe_count());
-            alike.entry((warning, fate)).or_default().push(&set.name);
+            alike.entry((impact, fate)).or_default().push(&set.name);
             limits.extend(set.note.clone());
             if !set.is_complete() {
                 unhealthy.push(set.describe());
@@ -298,8 +299,12 @@ impl ApplicationData {
         }
 
         let mut notes = Vec::new();
-        for ((warning, fate), names) in alike.into_iter().rev() {
-            notes.push(format!("{warning}{}: {fate}", list_some(names)));
+        for ((impact, fate), names) in alike.into_iter().rev() {
+            let note = format!("{}: {fate}", list_some(names));
+            notes.push(match impact {
+                Some(impact) => impact.describe(note),
+                None => note,
+            });
         }
         if !unhealthy.is_empty() {
             notes.push(format!(

@@ -12,7 +12,7 @@ use kopsrun_state::{ClusterHost, ClusterState, PlanChecks, PlanResult, collect_a
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::suggest_options;
 use kopsrun_step_engine::wording::list_some;
-use kopsrun_step_engine::{OperationError, PlanPart, RunContext};
+use kopsrun_step_engine::{OperationError, PlanImpact, PlanPart, RunContext};
 use kopsrun_steps::readiness::ReadinessConditions;
 use kopsrun_steps::rolling::{self, RollingTarget};
 use kopsrun_steps::settings_drift::{DriftScope, NodeSettings, SettingsDrift};
@@ -316,9 +316,10 @@ impl ConfigureContext {
     }
 
     fn describe_api_pause(&self) -> Option<String> {
-        let note = "DOWNTIME: the API may pause while the only control-plane node restarts";
+        let note = "the API may pause while the only control-plane node restarts";
         let is_alone = self.spec.control_plane_hosts.len() == 1;
-        (is_alone && self.drift.restarts_control_plane()).then(|| note.to_owned())
+        (is_alone && self.drift.restarts_control_plane())
+            .then(|| PlanImpact::Downtime.describe(note))
     }
 
     /// Plans a trial start for the control-plane components that restart. It doesn't include etcd.

@@ -11,7 +11,7 @@ use kopsrun_facts::{concurrent_maintenance, machine, node};
 use kopsrun_state::{ClusterHost, ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::list_texts;
-use kopsrun_step_engine::{OperationError, RunContext, groups};
+use kopsrun_step_engine::{OperationError, PlanImpact, RunContext, groups};
 use kopsrun_steps::drain::DrainSettings;
 use kopsrun_steps::rolling::{self, RollingContext, RollingOptions, RollingTarget};
 use kopsrun_steps::{maintenance_cordon, readiness};
@@ -346,7 +346,9 @@ impl ClusterPatch<'_> {
             notes.push(format!("the backup {set} is recent and verified"));
         }
         if etcd?.voters().total == 1 || groups::control_plane_hosts(self.site).len() == 1 {
-            notes.push("DOWNTIME: the API is down while the only control-plane node or etcd member reboots".to_owned());
+            notes.push(PlanImpact::Downtime.describe(
+                "the API is down while the only control-plane node or etcd member reboots",
+            ));
         }
         Ok(notes)
     }

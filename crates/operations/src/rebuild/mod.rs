@@ -29,7 +29,9 @@ use kopsrun_step_engine::groups;
 use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use kopsrun_step_engine::wording::{count_of, list_some};
-use kopsrun_step_engine::{OperationError, OperationPlan, PlanPart, RunContext, StepsEnd};
+use kopsrun_step_engine::{
+    OperationError, OperationPlan, PlanImpact, PlanPart, RunContext, StepsEnd,
+};
 use kopsrun_steps::create::{self, ClusterPresence, ClusterSeed};
 use kopsrun_steps::readiness::ReadyTimeout;
 use kopsrun_steps::set_changes::{LatestEtcdData, compare_set};
@@ -371,8 +373,7 @@ fn describe_loss(
     let hosts = spec.hosts();
     if manifest.list_hosts().any(|host| !hosts.contains(host)) {
         notes.push(
-            "LOST: the nodes that were removed from the inventory will be deleted, with their labels and unmanaged pods"
-                .to_owned(),
+            PlanImpact::Lost.describe("the nodes that were removed from the inventory will be deleted, with their labels and unmanaged pods"),
         );
     }
 

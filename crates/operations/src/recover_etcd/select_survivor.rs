@@ -15,7 +15,7 @@ use kopsrun_facts::etcd::stored_data::KnownMembers;
 use kopsrun_state::{ClusterHost, ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::{suggest_command, suggest_options};
-use kopsrun_step_engine::{OperationError, groups};
+use kopsrun_step_engine::{OperationError, PlanImpact, groups};
 use std::collections::BTreeMap;
 
 /// A host that still has etcd data of the cluster.
@@ -318,11 +318,11 @@ fn describe_loss(revision: i64, seen: Option<&KnownCluster>, now: Timestamp) -> 
     };
     let minutes = now.duration_since(seen.at).as_mins();
     match seen.revision - revision {
-        lost @ 1.. => format!(
-            "LOST: up to {}, and any later ones: the surviving data is at revision {revision}, but this controller saw revision {} {minutes} min ago",
+        lost @ 1.. => PlanImpact::Lost.describe(format!(
+            "up to {}, and any later ones: the surviving data is at revision {revision}, but this controller saw revision {} {minutes} min ago",
             kopsrun_step_engine::wording::count_of(lost, "change"),
             seen.revision
-        ),
+        )),
         _ => format!(
             "the surviving data is at revision {revision} and has everything that this controller saw {minutes} min ago (revision {})",
             seen.revision

@@ -390,7 +390,7 @@ fn notes(
 ) -> Vec<String> {
     let mut notes = Vec::new();
     if facts.emptied_revision.is_some() {
-        notes.push("LOST: the etcd that has started empty, with all that was written to it since. Don't go on if its old disk is only unmounted, or if you created this cluster again on purpose".to_owned());
+        notes.push(PlanImpact::Lost.describe("the etcd that has started empty, with all that was written to it since. Don't go on if its old disk is only unmounted, or if you created this cluster again on purpose"));
     } else if facts.quorum.is_some() {
         notes.push(PlanImpact::Downtime.describe(
             "the API is down during the rollback; newer pods end, and the data in volumes is not set back",

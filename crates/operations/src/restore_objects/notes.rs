@@ -5,6 +5,7 @@ use jiff::Timestamp;
 use kopsrun_backup::BackupSet;
 use kopsrun_backup::snapshot::history::ObjectKey;
 use kopsrun_facts::settings::items;
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::wording::{count_of, format_duration, list_some};
 use kopsrun_tools::backup::stored_objects::{ObjectRole, RECREATED, SelectedObjects};
 
@@ -31,10 +32,9 @@ pub(super) fn list_notes(
         format!("the backup set is {age} old: later changes to these objects don't come back")
     };
 
-    let losses = decisions
-        .losses
-        .iter()
-        .map(|loss| format!("LOST: the data of a volume is not restored: {loss}"));
+    let losses = decisions.losses.iter().map(|loss| {
+        PlanImpact::Lost.describe(format!("the data of a volume is not restored: {loss}"))
+    });
     let mut notes = [
         losses.collect(),
         advise_empty_volumes(decisions).into_iter().collect(),

@@ -3,6 +3,7 @@
 use super::decide::{ObjectAction, ObjectDecisions, PlannedObject};
 use kopsrun_backup::snapshot::history::ObjectKey;
 use kopsrun_facts::settings::to_text;
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_tools::backup::stored_objects::manifest::remove_fields;
 use kopsrun_tools::backup::stored_objects::select::{CLAIMS, VOLUMES};
 use serde_json::Value as Json;
@@ -126,7 +127,7 @@ impl ObjectDecisions {
                     self.bound_claims.insert(key);
                 }
                 Err(why) if has_other || allows_empty && claim.live.is_none() => {
-                    self.warnings.push(format!("LOST: the volume {name} {why}, so {key} starts with an empty one"));
+                    self.warnings.push(PlanImpact::Lost.describe(format!("the volume {name} {why}, so {key} starts with an empty one")));
                     remove_fields(&mut self.objects[index].manifest, "/spec", &["volumeName"]);
                 }
                 // The claim is still created: otherwise a StatefulSet or an operator would create

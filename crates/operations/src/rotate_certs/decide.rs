@@ -11,7 +11,7 @@ use kopsrun_facts::node;
 use kopsrun_state::{ClusterState, PlanChecks, PlanOutcome, PlanResult};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::suggest_command;
-use kopsrun_step_engine::{OperationError, PlanPart, RunContext, groups};
+use kopsrun_step_engine::{OperationError, PlanImpact, PlanPart, RunContext, groups};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -46,11 +46,11 @@ pub(super) fn decide(
         }
     }
 
-    notes.extend(describe_downtime(&rotation).map(str::to_owned));
+    notes.extend(describe_downtime(&rotation));
     if drops_keys {
         notes.extend(dependents);
         let leaves = options.goal.name_keys().1;
-        notes.push(format!("LOST: every kubeconfig, certificate and token from the {leaves} keys stops working, also outside the cluster"));
+        notes.push(PlanImpact::Lost.describe(format!("every kubeconfig, certificate and token from the {leaves} keys stops working, also outside the cluster")));
     }
 
     Ok(RotateCertsFindings {
@@ -115,14 +115,17 @@ fn list_serving_nodes(has_kubernetes: bool, state: &ClusterState) -> PlanResult<
 }
 
 /// Returns a note if the cluster is down, or will pause during the run.
-fn describe_downtime(rotation: &RotateContext) -> Option<&'static str> {
+fn describe_downtime(rotation: &RotateContext) -> Option<String> {
     let site = &rotation.cx.site;
     if rotation.is_cluster_down {
-        Some("a CA has expired, so all hosts are changed first, and health is checked at the end")
-    } else if groups::control_plane_hosts(site).len() == 1 || groups::etcd_hosts(site).len() == 1 {
         Some(
-            "DOWNTIME: the API pauses at each restart of the only control-plane node or etcd member",
+            "a CA has expired, so all hosts are changed first, and health is checked at the end"
+                .to_owned(),
         )
+    } else if groups::control_plane_hosts(site).len() == 1 || groups::etcd_hosts(site).len() == 1 {
+        Some(PlanImpact::Downtime.describe(
+            "the API pauses at each restart of the only control-plane node or etcd member",
+        ))
     } else {
         None
     }

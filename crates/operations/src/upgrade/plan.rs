@@ -4,8 +4,8 @@ use super::{UpgradeOptions, route, version_skew};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_facts::node::disruption_budget::BudgetNode;
 use kopsrun_state::PlanResult;
-use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::wording::list_some;
+use kopsrun_step_engine::{OperationError, PlanImpact};
 use kopsrun_steps::rolling;
 use std::collections::BTreeSet;
 
@@ -215,7 +215,8 @@ fn notes(facts: &UpgradeFacts, to: ReleaseVersion, options: &UpgradeOptions) -> 
     let control_plane_hosts = facts.nodes.iter().filter(|node| node.is_control_plane);
     if control_plane_hosts.count() == 1 && changes_control_plane(&facts.nodes, to) {
         notes.push(
-            "DOWNTIME: the API is down while the only control-plane node restarts".to_owned(),
+            PlanImpact::Downtime
+                .describe("the API is down while the only control-plane node restarts"),
         );
     }
 

@@ -30,8 +30,21 @@ pub(super) fn filters(environment: &mut Environment<'static>) {
     environment.add_filter("tone_of_days", |days: i64| {
         Value::from(Serde(StatusTone::from_days_left(days)))
     });
-    environment.add_test("impact", |note: &str| {
-        PlanImpact::split_note(note).is_some()
+
+    let find_impact = |note: &str| PlanImpact::split_note(note).map(|(impact, _)| impact);
+    environment.add_test("impact", move |note: &str| find_impact(note).is_some());
+    environment.add_test("loss", move |note: &str| {
+        find_impact(note) == Some(PlanImpact::Lost)
+    });
+    environment.add_test("estimate", move |note: &str| {
+        find_impact(note) == Some(PlanImpact::Time)
+    });
+    environment.add_filter("tone_of_impact", move |note: &str| {
+        match find_impact(note) {
+            Some(PlanImpact::Lost | PlanImpact::Downtime) => "bad",
+            Some(PlanImpact::Time) | None => "",
+            Some(_) => "warn",
+        }
     });
 }
 

@@ -22,7 +22,7 @@ use kopsrun_facts::workloads::{has_finished, is_terminating, pod_label};
 use kopsrun_state::{ClusterState, PlanResult};
 use kopsrun_step_engine::hint::{OperatorHint, suggest_options};
 use kopsrun_step_engine::wording::list_some;
-use kopsrun_step_engine::{OperationError, RunContext, WaitControl};
+use kopsrun_step_engine::{OperationError, PlanImpact, RunContext, WaitControl};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -256,7 +256,9 @@ impl PodSurvey {
 
         let notes = [
             (!data.is_empty()).then(|| {
-                format!("LOST: on another node, pods start without what they wrote to {data}")
+                PlanImpact::Lost.describe(format!(
+                    "on another node, pods start without what they wrote to {data}"
+                ))
             }),
             (!jobs.is_empty()).then(|| {
                 format!(

@@ -151,12 +151,12 @@ impl HostFence {
             notes.push(PlanImpact::Downtime.describe(format!("{host} is powered off")));
         }
         if self.was_ready() && self.device.power == PowerState::Running {
-            notes.push(format!(
-                "LOST: {host} is still Ready: its pods end without a shutdown, and unwritten data is lost"
-            ));
+            notes.push(PlanImpact::Lost.describe(format!(
+                "{host} is still Ready: its pods end without a shutdown, and unwritten data is lost"
+            )));
         }
         if self.quorum == QuorumStatus::Lost {
-            notes.push(format!("LOST: {host} may have the newest etcd data: writes that only unreachable hosts have will be lost"));
+            notes.push(PlanImpact::Lost.describe(format!("{host} may have the newest etcd data: writes that only unreachable hosts have will be lost")));
         }
         notes
     }

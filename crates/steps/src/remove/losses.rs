@@ -14,7 +14,7 @@ use kopsrun_facts::workloads::{is_bound_to_node, pod_label};
 use kopsrun_state::{ClusterHost, ClusterState, PlanChecks, PlanResult};
 use kopsrun_step_engine::hint::{OperatorHint, quote_value, suggest_command, suggest_options};
 use kopsrun_step_engine::wording::list_some;
-use kopsrun_step_engine::{OperationError, PlanEffects};
+use kopsrun_step_engine::{OperationError, PlanEffects, PlanImpact};
 
 #[derive(Debug, Clone, Default)]
 pub struct NodeLosses {
@@ -313,19 +313,19 @@ impl RemoveFacts {
             } else {
                 ""
             };
-            notes.push(format!(
-                "DOWNTIME: no other node can take these pods, so they are Pending{until}: {}",
+            notes.push(PlanImpact::Downtime.describe(format!(
+                "no other node can take these pods, so they are Pending{until}: {}",
                 list_some(stranded.iter().map(|pod| &pod.description))
-            ));
+            )));
         }
 
         if self.loses_disks(options) {
             notes.extend(self.data.describe_removal(&self.list_disks()));
             let lost = list_volumes(self.list_unique_volumes());
             if !lost.is_empty() {
-                notes.push(format!(
-                    "LOST: the data of these volumes, which are on the old machine of {node}: {lost}"
-                ));
+                notes.push(PlanImpact::Lost.describe(format!(
+                    "the data of these volumes, which are on the old machine of {node}: {lost}"
+                )));
             }
             let spare = at_stake
                 .volumes
@@ -349,13 +349,13 @@ impl RemoveFacts {
 
         notes.extend(at_stake.side_effects.iter().cloned());
         if !at_stake.daemon_volumes.is_empty() && self.loses_disks(options) {
-            notes.push(format!(
-                "LOST: what DaemonSet and static pods keep on the machine, in {}",
+            notes.push(PlanImpact::Lost.describe(format!(
+                "what DaemonSet and static pods keep on the machine, in {}",
                 list_some(&at_stake.daemon_volumes)
-            ));
+            )));
         }
         if !at_stake.static_pods.is_empty() {
-            notes.push(format!("LOST: these static pods end with the node, and kubeadm reset deletes their manifests: {}", list_some(&at_stake.static_pods)));
+            notes.push(PlanImpact::Lost.describe(format!("these static pods end with the node, and kubeadm reset deletes their manifests: {}", list_some(&at_stake.static_pods))));
         }
         if !at_stake.attachments.is_empty() {
             notes.push(format!(

@@ -147,10 +147,10 @@ fn list_notes(facts: &RemoveFacts) -> Vec<String> {
         notes.push(format!("a different machine now has the address of {node}"));
     }
     if facts.machine_is_gone() && !facts.losses.is_empty() {
-        notes.push(format!(
-            "LOST: these pods are deleted too, and have no controller or lose their emptyDir data: {}",
+        notes.push(PlanImpact::Lost.describe(format!(
+            "these pods are deleted too, and have no controller or lose their emptyDir data: {}",
             facts.losses.join(", ")
-        ));
+        )));
     }
 
     notes

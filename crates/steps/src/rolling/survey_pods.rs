@@ -5,6 +5,7 @@ use crate::drain::{self, DrainSettings, PodSurvey};
 use crate::maintenance_cordon;
 use kopsrun_cluster::kube::Pod;
 use kopsrun_state::{ClusterState, PlanChecks, PlanResult};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::wording::list_some;
 
 /// Refuses losses that nobody has agreed to, and pods that the cluster couldn't start again.
@@ -36,10 +37,10 @@ pub fn survey_pods(
     notes.extend(survey.describe_side_effects(state.volumes()?));
     notes.extend(data?.describe_outages(&names));
     if !leaving.stranded.is_empty() {
-        notes.push(format!(
-            "DOWNTIME: no other node can take these pods, so they are Pending until their node is back: {}",
+        notes.push(PlanImpact::Downtime.describe(format!(
+            "no other node can take these pods, so they are Pending until their node is back: {}",
             list_some(&leaving.stranded)
-        ));
+        )));
     }
     Ok(notes)
 }

@@ -5,6 +5,7 @@ use jiff::tz::Offset;
 use kopsrun_backup::BackupSet;
 use kopsrun_backup::snapshot::objects::ResourceDifference;
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::wording::{count_of, list_some};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -38,14 +39,14 @@ pub(super) fn describe_loss(
     let time = format_time(manifest.taken, state.now());
     let mut loss = match snapshot {
         // Such a set has all that was left, so its age says nothing.
-        Some(snapshot) if snapshot.without_majority => format!(
-            "LOST: the writes that {} did not have at {time}, when it was backed up without a quorum",
+        Some(snapshot) if snapshot.without_majority => PlanImpact::Lost.describe(format!(
+            "the writes that {} did not have at {time}, when it was backed up without a quorum",
             snapshot.member
-        ),
-        _ => format!(
-            "LOST: everything since {time} ({})",
+        )),
+        _ => PlanImpact::Lost.describe(format!(
+            "everything since {time} ({})",
             format_age(manifest.taken, state.now())
-        ),
+        )),
     };
 
     let archived = manifest.revision();
