@@ -114,7 +114,7 @@ fn what_would_do_harm_is_refused_and_says_what_to_do() {
     let mut damaged = whole.clone();
     damaged[whole.len() / 2] ^= 1;
     fs::write(&archive, damaged).expect("written");
-    restore(&lab, &host, &["--yes"]).says(5, &["changed or damaged", "--set NAME"]);
+    restore(&lab, &host, &["--yes"]).says(5, &["changed or damaged", "choose another set"]);
     fs::write(&archive, whole).expect("written");
 
     let manifest = fs::read_to_string(set.join("manifest.json")).expect("read");

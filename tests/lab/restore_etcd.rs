@@ -122,7 +122,7 @@ fn a_cluster_comes_back_on_new_machines() {
         "--accept-new-host-key",
         "node3",
     ];
-    let plan = restore(&lab, &set, &[&keys[..], &["--plan"]].concat());
+    let plan = restore(&lab, &set, &[&keys[..], &["--plan", "-v"]].concat());
     plan.says(
         0,
         &[

@@ -120,8 +120,8 @@ fn three_shards_are_one_run_and_one_that_dies_is_replaced_or_told() {
 
     // One run: batches begin when the one before has ended everywhere, and the first shard has the recap of all.
     fleet.gate(&HOSTS, true);
-    let others = [fleet.start("1/3", "60"), fleet.start("2/3", "60")];
-    let first = finish(&mut fleet.command("0/3", "60"));
+    let others = [fleet.start("1/3", "60s"), fleet.start("2/3", "60s")];
+    let first = finish(&mut fleet.command("0/3", "60s"));
     first.says(0, &HOSTS);
     for (child, (own, not)) in others
         .into_iter()
@@ -143,8 +143,8 @@ fn three_shards_are_one_run_and_one_that_dies_is_replaced_or_told() {
     // A shard dies in the middle of the first batch; another process takes its place, and the run comes to its end.
     fleet.gate(&HOSTS, false);
     fleet.gate(&["node1", "node3", "node6"], true);
-    let others = [fleet.start("0/3", "90"), fleet.start("1/3", "90")];
-    let mut dies = fleet.start("2/3", "90");
+    let others = [fleet.start("0/3", "90s"), fleet.start("1/3", "90s")];
+    let mut dies = fleet.start("2/3", "90s");
     fleet.until_began("node2");
     dies.kill().expect("SIGKILL");
     dies.wait().expect("it ends");
@@ -157,7 +157,7 @@ fn three_shards_are_one_run_and_one_that_dies_is_replaced_or_told() {
     let refused = finish(command.envs(fleet.etcd.iter().map(|(name, value)| (name, value))));
     refused.says(6, &["the cluster is locked by 'kopsrun play site.yml"]);
     fleet.gate(&HOSTS, true);
-    finish(&mut fleet.command("2/3", "90")).says(0, &["node5"]);
+    finish(&mut fleet.command("2/3", "90s")).says(0, &["node5"]);
     for child in others {
         end(child).says(0, &[]);
     }
@@ -168,8 +168,8 @@ fn three_shards_are_one_run_and_one_that_dies_is_replaced_or_told() {
     // Nobody takes its place: the others say who is missing and stop, before the second play.
     fleet.gate(&HOSTS, false);
     fleet.gate(&["node1", "node3", "node6"], true);
-    let others = [fleet.start("0/3", "2"), fleet.start("1/3", "2")];
-    let mut dies = fleet.start("2/3", "2");
+    let others = [fleet.start("0/3", "2s"), fleet.start("1/3", "2s")];
+    let mut dies = fleet.start("2/3", "2s");
     fleet.until_began("node2");
     dies.kill().expect("SIGKILL");
     let process = format!("process {}", dies.id());

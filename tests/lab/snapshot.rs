@@ -68,7 +68,7 @@ fn a_snapshot_is_what_etcd_says(version: &str) {
     let lab = TestLab::with_etcd(&format!("snapshot{version}"), version);
     fill(&lab);
     let taken = lab.succeed(&["backup", "create", "--only=etcd", "--plain"]);
-    taken.says(0, &[&format!("{LIVE} keys at revision"), "intact"]);
+    taken.says(0, &[&format!("{LIVE} keys at revision"), "read back"]);
     let sets = snapshots(&lab);
     let (recorded, file) = of(&sets[0]);
     etcdutl_agrees(&lab, &file, recorded);

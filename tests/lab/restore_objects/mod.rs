@@ -199,7 +199,7 @@ impl ShopCluster {
         self.run_line("backup show latest")
             .says(0, &[&format!("the latest backup set is {set}")]);
         self.kubectl("delete cm texts map-1");
-        self.run_line(&format!("backup diff {set} --keys --only configmaps"))
+        self.run_line(&format!("backup diff {set} --all --only configmaps"))
             .says(2, &["- /registry/configmaps/shop/texts"]);
         self.0.apply(
             &self

@@ -473,8 +473,8 @@ fn a_cluster_that_was_off_for_a_year_comes_back_with_one_command() {
         .says(0, &["VERIFIED", "lacks the files of node4"]);
     let metrics = fs::read_to_string(lab.home().join("metrics")).expect("metrics");
     assert!(
-        metrics.contains("set_missing_hosts{job=\"nightly\"} 1")
-            && !metrics.contains("seconds{job=\"nightly\"} 0\n"),
+        metrics.contains("backup_missing_hosts{schedule=\"nightly\"} 1")
+            && !metrics.contains("seconds{schedule=\"nightly\"} 0\n"),
         "{metrics}"
     );
 }
