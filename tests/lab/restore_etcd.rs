@@ -243,7 +243,7 @@ fn without_the_tool_the_revision_is_raised_by_writing() {
         "cd /var/lib/etcd; mkdir restoring-old; touch restoring-old.db .restoring-old.db.kopsrun-1",
     );
     let (done, beside_the_data) = std::thread::scope(|threads| {
-        let restoring = threads.spawn(|| restore(&lab, &set, &["--fenced", "node3"]));
+        let restoring = threads.spawn(|| restore(&lab, &set, &["--fenced", "node3", "-v"]));
         // A run that is killed at this moment doesn't come to this step again: the snapshot would stay, with all Secrets.
         let data = lab.disk("node2").join("var/lib/etcd");
         while !data.join("member").exists() && !restoring.is_finished() {
