@@ -305,10 +305,10 @@ impl LinkError {
                 format!("or trust the key without comparing it: --accept-new-host-key {host}"),
             ],
             Self::UnknownHostKey { host, name, files, .. } => unknown_key_advice(host, name, files),
-            Self::HostKeyChanged { host, name, .. } => vec![
+            Self::HostKeyChanged { host, .. } => vec![
                 "either the machine was replaced or reinstalled, or this is a man-in-the-middle attack: find out which before you continue".to_owned(),
                 "compare the fingerprint with the one on the machine's console: ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub".to_owned(),
-                format!("if the machine was replaced on purpose: --accept-new-host-key {host}, or ssh-keygen -R '{name}'"),
+                format!("if the machine was replaced on purpose: --accept-new-host-key {host}"),
             ],
             Self::HostKeyRevoked { file, line, .. } => vec![format!(
                 "this key is marked @revoked ({}:{line}) and may be stolen: don't connect; generate new host keys on the machine's console",
