@@ -30,6 +30,8 @@ use std::sync::Arc;
 pub const COMMAND: &str = "rescue etcd";
 /// The file in the run record that names the created backup set.
 const RESCUED: &str = "rescued.json";
+/// The estimated duration without the restore.
+const RESCUE_MINUTES: usize = 2;
 
 /// Options of `rescue etcd`. They are stored in the run record for `resume`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,6 +89,7 @@ impl Operation for RecoverEtcdOptions {
         // The notes are needed too, because one confirmation covers both the rescue and the
         // restore.
         let restore = self.restore_options(String::new());
+        notes.push("the restore follows without another question, and cannot be undone".to_owned());
         notes.extend(restore_etcd::preview_restore(
             &cx.site,
             &restore,
@@ -111,7 +114,8 @@ impl Operation for RecoverEtcdOptions {
         let host = &rescue.survivor.host.name;
         Ok(OperationPlan::new(
             format!("Recover etcd from the data on {host}"),
-            PlanPart::new(notes.clone(), vec![rescue.step()]).with_time(2),
+            PlanPart::new(notes.clone(), vec![rescue.step()])
+                .with_time(RESCUE_MINUTES + restore_etcd::MINUTES),
         ))
     }
 
@@ -223,7 +227,7 @@ impl RecoverEtcdStep {
     fn step(self: &Arc<Self>) -> SharedStep {
         let host = &self.survivor.host.name;
         StepDefinition::new("rescue", Self::check, Self::run)
-            .title(format!("Back up {host}, then restore all etcd members"))
+            .title(format!("Back up the data on {host} for the restore"))
             .sentence(format!(
                 "stop etcd on {host} and create a verified backup set from its data; then restore that set on all hosts of the group '{ETCD}'"
             ))

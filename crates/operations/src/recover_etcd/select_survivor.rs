@@ -92,10 +92,10 @@ pub(super) fn select_survivor(
         .and(&are_empty)
         .finish()?;
 
-    notes.push(format!(
-        "everything in the raft log of {} will be treated as committed. Writes that only other members had will be lost",
+    notes.push(PlanImpact::Lost.describe(format!(
+        "the writes that only other members had; all that is in the raft log of {} is kept",
         best.host
-    ));
+    )));
     if let Some(database) = find_database(host, state)? {
         notes.push(describe_loss(database.revision, seen?, state.now()));
     }

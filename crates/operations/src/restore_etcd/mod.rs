@@ -39,6 +39,8 @@ use std::sync::Arc;
 
 /// The name of this command in run records.
 pub const COMMAND: &str = kopsrun_step_engine::overtaken::RESTORE_ETCD;
+/// The estimated duration of a restore.
+pub(crate) const MINUTES: usize = 5;
 /// The file in the run record that holds the decisions of the restore.
 pub(crate) const INTENT: &str = "intent.json";
 
@@ -95,9 +97,8 @@ impl Operation for RestoreEtcdOptions {
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         let mut part = PlanPart::new(facts.notes.clone(), steps::steps(&facts.context))
-            .with_notes([PlanImpact::Restart
-                .describe("etcd, the control plane, and the kubelet of each node")])
-            .with_time(5)
+            .with_notes([describe_restarts()])
+            .with_time(MINUTES)
             .with_intent(
                 steps::node_marks::INTENT,
                 None,
@@ -162,10 +163,13 @@ pub(crate) fn preview_restore(
     let machines: Vec<_> = chosen.hosts.into_iter().map(|host| host.machine).collect();
     plan::machines(&machines, version, size)?;
 
-    let mut notes = vec![format!(
-        "the control plane and all kubelets are restarted, and the new etcd cluster will have {}",
-        count_of(machines.len(), "member")
-    )];
+    let mut notes = vec![
+        describe_restarts(),
+        format!(
+            "the new etcd cluster will have {}",
+            count_of(machines.len(), "member")
+        ),
+    ];
     if !machines.iter().all(|machine| machine.can_bump_revision) {
         notes.push("the etcd tools on the hosts are older than 3.5.13: clients that connect before the control plane starts may see stale data".to_owned());
     }
@@ -173,6 +177,10 @@ pub(crate) fn preview_restore(
     notes.extend(chosen.notes);
     notes.extend(control_plane_hosts?.1);
     Ok(notes)
+}
+
+fn describe_restarts() -> String {
+    PlanImpact::Restart.describe("etcd, the control plane, and the kubelet of each node")
 }
 
 /// A directory of old etcd data that a restore moved aside on one host.
