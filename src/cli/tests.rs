@@ -273,7 +273,9 @@ fn every_form_of_the_web_page_is_a_command_line() {
     for form in catalog(&["/site.yml".into()]) {
         let values = form.fields.iter().map(|field| {
             let value = match field.kind {
-                FieldKind::Host | FieldKind::OtherHost | FieldKind::Limit => "node4",
+                FieldKind::Host | FieldKind::OtherHost | FieldKind::HostList | FieldKind::Limit => {
+                    "node4"
+                }
                 FieldKind::Version => "v1.34.3",
                 FieldKind::Flag => "on",
                 FieldKind::Days => "30",

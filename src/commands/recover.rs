@@ -48,6 +48,11 @@ pub(crate) struct RecoverClusterArgs {
     /// The data of all other members, and newer backups, are not used. It is refused while etcd has quorum.
     #[arg(long, value_name = "NODE")]
     from: Option<String>,
+    /// Accept only the host key with this fingerprint (SHA256:…)
+    ///
+    /// It confirms one new machine, and is stored also with --plan. The run is refused if no etcd or control-plane host presents it.
+    #[arg(long, value_name = "FINGERPRINT", hide_short_help = true)]
+    host_key: Option<String>,
     /// Directory on the controller with etcd and etcdutl
     ///
     /// The binaries are used for machines that do not have them. Before etcd 3.5, etcdctl is needed instead of etcdutl.
@@ -61,6 +66,7 @@ pub(super) fn run(args: &RecoverClusterArgs, context: &CommandContext) -> Result
     let options = RecoverOptions {
         fenced: args.fenced.clone(),
         from: args.from.clone(),
+        host_key: args.host_key.clone(),
         programs: args.programs.as_deref().map(|dir| context.path(dir)),
         path: context
             .variable("PATH")

@@ -90,14 +90,8 @@ fn the_newer_of_survivor_and_backup_is_taken() {
             "--fenced node2 --fenced node3",
         ],
     );
-    let plan = lab.kopsrun(&[
-        "restore",
-        "etcd",
-        &set,
-        "--plan",
-        "--accept-new-host-key=node2",
-        "--accept-new-host-key=node3",
-    ]);
+    new_keys_are_confirmed_by_their_fingerprints(&lab);
+    let plan = lab.kopsrun(&["restore", "etcd", &set, "--plan"]);
     // The first restore has raised the revision, so it no longer counts the writes since the set.
     plan.says(0, &["LOST", "how much was written", "has newer data"]);
     members_are_counted_in_the_data(&lab);
@@ -107,6 +101,29 @@ fn the_newer_of_survivor_and_backup_is_taken() {
     );
     has_keys(&lab, &["a", "b"]);
     lab.has_nothing_to_do(&RECOVER, &[]);
+}
+
+/// Confirms the key of node2 with the option that the web page uses, and that of node3 in the
+/// inventory.
+fn new_keys_are_confirmed_by_their_fingerprints(lab: &TestLab) {
+    let plan = |more: &[&str]| lab.kopsrun(&[&["recover", "--plan"], more].concat());
+
+    plan(&["--host-key", &format!("SHA256:{}", "A".repeat(43))])
+        .says(5, &["no etcd or control-plane host presents"]);
+    plan(&["--host-key", &lab.host_key_fingerprint("node2")]).says(
+        5,
+        &["confirmed by --host-key", "--accept-new-host-key node3"],
+    );
+
+    let listed = format!("kopsrun_host_key={}", lab.host_key_fingerprint("node3"));
+    plan(&["-e", &listed]).says(
+        0,
+        &[
+            "confirmed by the inventory",
+            "LOST: the writes that only other members had",
+            "RESTART: etcd",
+        ],
+    );
 }
 
 /// Somebody has taken the lost machines out of the group.

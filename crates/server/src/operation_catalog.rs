@@ -36,6 +36,8 @@ pub enum FieldKind {
     Host,
     /// `--with=HOST`
     OtherHost,
+    /// Hosts with commas between them. The option is repeated for each.
+    HostList,
     /// Hosts as `--limit` takes them.
     Limit,
     /// `v1.34.2`
@@ -69,6 +71,20 @@ const DELETE_EMPTYDIR_DATA: (&str, &str, FieldKind, bool) = (
     "delete-emptydir-data",
     "Also evict pods with emptyDir volumes (their data will be lost)",
     FieldKind::Flag,
+    false,
+);
+
+const FENCED_HOSTS: (&str, &str, FieldKind, bool) = (
+    "fenced",
+    "Unreachable hosts that are confirmed to be powered off",
+    FieldKind::HostList,
+    false,
+);
+
+const HOST_KEY: (&str, &str, FieldKind, bool) = (
+    "host-key",
+    "Fingerprint of the new host key",
+    FieldKind::Fingerprint,
     false,
 );
 
@@ -134,18 +150,14 @@ const KNOWN: &[BuiltinOperation] = &[
         about: "Brings etcd and the control plane back, by the way that loses the least data.",
         words: &["recover"],
         fields: &[
-            (
-                "fenced",
-                "Unreachable host that is confirmed to be powered off",
-                FieldKind::OtherHost,
-                false,
-            ),
+            FENCED_HOSTS,
             (
                 "from",
                 "Keep only the etcd data of this host (if the plan asks you to choose)",
                 FieldKind::OtherHost,
                 false,
             ),
+            HOST_KEY,
         ],
         plans: true,
     },
@@ -156,12 +168,7 @@ const KNOWN: &[BuiltinOperation] = &[
         words: &["restore", "etcd"],
         fields: &[
             ("set", "Backup set", FieldKind::BackupSet, true),
-            (
-                "fenced",
-                "Unreachable host that is confirmed to be powered off",
-                FieldKind::OtherHost,
-                false,
-            ),
+            FENCED_HOSTS,
             (
                 "skip-verification",
                 "Allow a backup that is not verified",
@@ -223,12 +230,7 @@ const KNOWN: &[BuiltinOperation] = &[
                 FieldKind::OtherHost,
                 false,
             ),
-            (
-                "host-key",
-                "Fingerprint of the new host key",
-                FieldKind::Fingerprint,
-                false,
-            ),
+            HOST_KEY,
             (
                 "in-place",
                 "Rebuild a healthy node on the same machine",
@@ -449,11 +451,20 @@ impl OperationForm {
             }
             let name = field.name;
             let option = format!("--{name}={value}");
-            line.extend(match field.kind {
+            let word = match field.kind {
                 FieldKind::Host if is_host(value) => Some(value.to_owned()),
                 FieldKind::OtherHost if is_host(value) => Some(option),
                 FieldKind::Host | FieldKind::OtherHost => {
                     return Err(format!("the inventory has no host '{value}'"));
+                }
+                FieldKind::HostList => {
+                    for host in value.split(',').map(str::trim) {
+                        if !is_host(host) {
+                            return Err(format!("the inventory has no host '{host}'"));
+                        }
+                        line.push(format!("--{name}={host}"));
+                    }
+                    None
                 }
                 FieldKind::Flag => match value {
                     "on" | "true" => Some(match name {
@@ -510,7 +521,8 @@ impl OperationForm {
                 FieldKind::Limit => {
                     return Err("limit must list hosts: @file is not allowed".to_owned());
                 }
-            });
+            };
+            line.extend(word);
         }
         if self.plans {
             // Who starts it here has said yes.
@@ -541,6 +553,16 @@ mod tests {
             .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
         let line = offer.command_line(&values.collect(), plan, |host| host.starts_with("node"));
         line.map(|line| line.join(" "))
+    }
+
+    #[test]
+    fn each_of_several_fenced_hosts_gets_its_option() {
+        let recover = |hosts| command_line("recover", &[("fenced", hosts)], true);
+        assert_eq!(
+            recover("node1, node3").as_deref(),
+            Ok("recover --fenced=node1 --fenced=node3 --plan")
+        );
+        assert!(recover("node1,--yes").is_err());
     }
 
     #[test]

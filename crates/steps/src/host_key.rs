@@ -1,6 +1,7 @@
 //! Confirms the host key of a machine that is new at its address. The key is stored once an
 //! option, the inventory or the operator confirms it.
 
+use futures::future::join_all;
 use kopsrun_facts::addresses;
 use kopsrun_facts::host_key::{UntrustedKey, is_key_rejected};
 use kopsrun_journal::{EventSink, MessageLevel, PlannedStep, RunEvent};
@@ -9,6 +10,7 @@ use kopsrun_step_engine::hint::suggest_options;
 use kopsrun_step_engine::variables::KOPSRUN_HOST_KEY;
 use kopsrun_step_engine::{OperationError, PlanPart, RunContext};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::path::Path;
 
 const COMPARE: &str =
@@ -176,6 +178,66 @@ pub fn decide(
         })?;
     }
     Ok(Some(key))
+}
+
+/// Stores the new host keys that `fingerprint` or the inventory confirms, for an operation that
+/// doesn't know yet which of `hosts` have new machines. Unreachable hosts are no error here.
+///
+/// # Errors
+/// A confirmed key is revoked, or no host presents the key with `fingerprint`.
+pub async fn store_confirmed_keys(
+    cx: &RunContext,
+    hosts: &[String],
+    fingerprint: Option<&str>,
+) -> Result<(), OperationError> {
+    let mut listed = BTreeMap::new();
+    for host in hosts {
+        let key = cx.site.variable(host, KOPSRUN_HOST_KEY)?;
+        if key.is_some() || fingerprint.is_some() {
+            listed.insert(host, key);
+        }
+    }
+    let scans = listed.keys().map(async |host| {
+        let target = (cx.site.target)(host).ok()?;
+        let scanned = kopsrun_connection::scan_host_key(&target, &cx.site.pool).await;
+        Some(scanned.ok()?.fingerprint)
+    });
+    let presented = join_all(scans).await;
+
+    // A fingerprint confirms one machine, also if cloned machines share the key.
+    let mut unused = fingerprint;
+    for ((host, listed), presented) in listed.iter().zip(presented) {
+        let Some(presented) = presented else { continue };
+        let is_given = unused.take_if(|given| *given == presented).is_some();
+        if is_given || listed.as_ref() == Some(&presented) {
+            confirm(cx, host, &KeyConsent::Fingerprint(presented)).await?;
+        }
+    }
+
+    match unused {
+        Some(given) => Err(OperationError::new(format!(
+            "no etcd or control-plane host presents the host key {given}"
+        ))
+        .hint(COMPARE)),
+        None => Ok(()),
+    }
+}
+
+/// Writes the first unconfirmed key of `hosts` into the run record, so that the web page can ask
+/// for it. Hosts that don't answer and revoked keys are skipped, because nobody can confirm them.
+///
+/// # Errors
+/// The run record can't be written.
+pub async fn record_unconfirmed_key(
+    cx: &RunContext,
+    hosts: &[String],
+) -> Result<(), OperationError> {
+    let reads = hosts.iter().map(async |host| {
+        let key = UntrustedKey::read(&cx.site, host).await.ok()??;
+        UnconfirmedKey::new(host, &key).ok()
+    });
+    let first = join_all(reads).await.into_iter().flatten().next();
+    first.map_or(Ok(()), |key| key.write_to_record(cx))
 }
 
 /// Scans the host key, and stores it if it is new and confirmed.

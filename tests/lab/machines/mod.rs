@@ -160,6 +160,12 @@ impl TestLab {
         fs::write(self.inventory(), text).expect("an inventory");
     }
 
+    /// Returns the fingerprint of the host key, as the machine's console shows it.
+    pub fn host_key_fingerprint(&self, host: &str) -> String {
+        let shown = self.sh(host, "ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub");
+        shown.split(' ').nth(1).expect("a fingerprint").to_owned()
+    }
+
     pub fn host(&self, index: usize) -> &str {
         &self.hosts[index]
     }

@@ -512,6 +512,27 @@ def the_page_says_that_etcd_is_gone(browser):
     inspect(page, "recovered")
 
 
+def two_lost_members_are_recovered(browser):
+    page = person(browser, "alice")
+    expect(page.locator("#tile-node1")).to_contain_text("can't be read", timeout=120_000)
+    expect(page.locator("#tile-node3")).to_contain_text("etcd is unhealthy", timeout=60_000)
+    press_with_keyboard(page, page.get_by_role("button", name="Plan the recovery"))
+    for node in "node1", "node2":
+        expect(page.locator("#host-key h2")).to_contain_text(node, timeout=120_000)
+        expect(page.locator(".keys dd").last).to_contain_text(Path(f"{node}.txt").read_text(encoding="utf-8"))
+        expect(page.get_by_role("button", name="Run this plan")).to_have_count(0)
+        inspect(page, "recovery-key")
+        press_with_keyboard(page, page.get_by_role("button", name="This is the new machine"))
+
+    consent = page.get_by_role("button", name="Run this plan and accept the loss")
+    expect(consent).to_be_visible(timeout=120_000)
+    inspect(page, "recovery-with-loss")
+    press_with_keyboard(page, consent)
+    expect(page.get_by_role("heading", name=re.compile("^Replace node2"))).to_be_visible(timeout=600_000)
+    wait_until_done(page)
+    inspect(page, "recovered-with-loss")
+
+
 def before_a_disaster(browser):
     a_backup_is_proven(browser)
     a_plan_shows_what_etcd_can_lose(browser)
@@ -528,6 +549,7 @@ SITUATIONS = {
     "to replace": a_dead_node_is_replaced,
     "with updates": two_nodes_are_patched,
     "without etcd": the_page_says_that_etcd_is_gone,
+    "with two new machines": two_lost_members_are_recovered,
 }
 
 

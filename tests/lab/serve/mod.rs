@@ -272,6 +272,17 @@ fn disasters_are_shown_and_a_dead_node_is_replaced_in_the_browser() {
     ClusterCheck::new(&cluster, &PLANES, &NODES)
         .with_known_fault(STORED_LEARNER)
         .assert_healthy("a recovery from the browser");
+
+    let one = first(&cluster, &tokens);
+    for node in ["node1", "node2"] {
+        lab.run(&["replace", node]);
+        lab.write(&format!("{node}.txt"), &lab.host_key_fingerprint(node));
+    }
+    browse(&one, &tokens, "with two new machines").says(0, &[]);
+    one.kill();
+    ClusterCheck::new(&cluster, &PLANES, &NODES)
+        .with_known_fault(STORED_LEARNER)
+        .assert_healthy("a recovery on new machines from the browser");
 }
 
 #[test]
@@ -318,8 +329,7 @@ fn a_dead_node_is_replaced(daemon: &ServeDaemon<'_>, browse: impl Fn(&str)) {
     let lab = &daemon.cluster.0;
     let new_machine = || {
         lab.run(&["replace", "node3"]);
-        let shown = lab.sh("node3", "ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub");
-        let fingerprint = shown.split(' ').nth(1).expect("a fingerprint").to_owned();
+        let fingerprint = lab.host_key_fingerprint("node3");
         lab.write("console.txt", &fingerprint);
         fingerprint
     };

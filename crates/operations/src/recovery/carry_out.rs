@@ -27,7 +27,7 @@ use kopsrun_step_engine::intents::read_intent;
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use kopsrun_step_engine::{OperationError, RunContext, WaitControl, groups, shown_plan};
 use kopsrun_steps::members::MemberChange;
-use kopsrun_steps::{drain, outcome, supervise};
+use kopsrun_steps::{drain, host_key, outcome, supervise};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -57,9 +57,16 @@ impl RecoverOptions {
             return self.show_recorded_plan(cx).await;
         }
 
+        let mut servers = groups::servers(&cx.site);
+        servers.retain(|host| !self.fenced.contains(host));
+        host_key::store_confirmed_keys(cx, &servers, self.host_key.as_deref()).await?;
+
         let mut done = RecoveryProgress::default();
         let ended = self.clone().repeat_actions(cx, &mut done).await;
         let report = ended.or_else(OperationStop::into_report)?;
+        if cx.mode.plan_only && matches!(report.end, RunEnd::Refused | RunEnd::Failed) {
+            host_key::record_unconfirmed_key(cx, &servers).await?;
+        }
         Ok(child_run::report_failure(cx, report, !done.actions.is_empty()).hints(done.hints))
     }
 

@@ -56,6 +56,10 @@ pub struct RecoverOptions {
     pub programs: Option<PathBuf>,
     /// Further directories in which to search for etcd.
     pub path: Vec<PathBuf>,
+    /// The fingerprint of a new machine's host key. It is not recorded, because the key is stored
+    /// before anything else is done.
+    #[serde(skip)]
+    pub host_key: Option<String>,
     /// The time limit for each node that is made anew. Only `replace-node` sets and records it.
     #[serde(skip)]
     pub ready_timeout: ReadyTimeout,

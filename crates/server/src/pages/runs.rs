@@ -70,8 +70,8 @@ pub(super) async fn show(page: PageRequest, Path(id): Path<String>) -> Response 
         }
     }
     let timelines = timeline::draw_timelines(&details);
-    let again = apply_plan_form(&page, &details);
     let key = UnconfirmedKey::from_record(&page.service.site.runs.entry(&details.run.id));
+    let again = apply_plan_form(&page, &details, key.is_some());
     details.run.line = format::shorten_command(&details.run.line);
     let plays = std::mem::take(&mut details.plays);
     let values = context! {
@@ -87,7 +87,8 @@ pub(super) async fn show(page: PageRequest, Path(id): Path<String>) -> Response 
 }
 
 /// What carries out the plan that this run has shown: the values are in the address, and have to be those of the plan.
-fn apply_plan_form(page: &PageRequest, details: &RunDetails) -> Option<Value> {
+/// With `has_new_key` the form only confirms a host key and plans again, so a refused plan has one too.
+fn apply_plan_form(page: &PageRequest, details: &RunDetails, has_new_key: bool) -> Option<Value> {
     let mut values = page.query.clone();
     let name = values.remove("operation")?;
     let offer = page.service.offers.iter().find(|one| one.name == name)?;
@@ -101,5 +102,6 @@ fn apply_plan_form(page: &PageRequest, details: &RunDetails) -> Option<Value> {
     // A patch may have nothing to install, and a recovery nothing to do.
     let mut plans = details.earlier_plans.iter().chain(&details.plan);
     let has_work = name == apply::COMMAND || plans.any(|plan| !plan.steps.is_empty());
-    (same && has_plan && has_work).then(|| context! { name => name, values => values })
+    let is_offered = has_new_key || has_plan && has_work;
+    (same && is_offered).then(|| context! { name => name, values => values })
 }

@@ -194,7 +194,10 @@ fn add_members(
             tile.tone = StatusTone::Good;
             tile.state = "healthy";
         }
-        if badge.tone == StatusTone::Bad {
+        // Without a quorum all members are unhealthy. A host that can't be read must stand out.
+        let mut unread = seen.certificates.unread.iter();
+        let is_unread = unread.any(|(host, _)| tile.host.as_ref() == Some(host));
+        if badge.tone == StatusTone::Bad && !is_unread {
             tile.add_state(StatusTone::Bad, "etcd is unhealthy");
         }
         tile.member = Some(badge);
