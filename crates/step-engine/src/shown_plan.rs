@@ -24,6 +24,11 @@ pub fn require_same_title(runs: &Path, shown: &str, title: &str) -> Result<(), O
     require_shown(runs, shown, |then, _| then == title)
 }
 
+/// Returns true if the run `shown` has a plan whose title satisfies `is_meant`, and can be read.
+pub fn has_title(runs: &Path, shown: &str, is_meant: impl Fn(&str) -> bool) -> bool {
+    require_shown(runs, shown, |then, _| is_meant(then)).is_ok()
+}
+
 /// `is_meant` gets the title and the steps of each plan that was shown.
 fn require_shown(
     runs: &Path,

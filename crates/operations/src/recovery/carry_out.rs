@@ -39,6 +39,8 @@ const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 /// The time limit for a kubelet to report Ready to an API server that has come back.
 const READY_LIMIT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
+const TITLE_PREFIX: &str = "To do: ";
+const TITLE_SEPARATOR: &str = ", then ";
 
 /// The actions of a recovery that this process has finished.
 #[derive(Default)]
@@ -67,7 +69,10 @@ impl RecoverOptions {
         if cx.mode.plan_only && matches!(report.end, RunEnd::Refused | RunEnd::Failed) {
             host_key::record_unconfirmed_key(cx, &servers).await?;
         }
-        Ok(child_run::report_failure(cx, report, !done.actions.is_empty()).hints(done.hints))
+
+        let report = child_run::report_failure(cx, report, !done.actions.is_empty());
+        done.hints.retain(|hint| !report.next.contains(hint));
+        Ok(report.hints(done.hints))
     }
 
     /// Shows how the recovery of a recorded cluster would begin. No child run is started.
@@ -141,12 +146,7 @@ impl RecoverOptions {
                 show_assessment(cx, &plan)?;
                 match plan.actions.first() {
                     Some(action) => {
-                        if let Some(shown) = &cx.site.shown_plan
-                            && !has_begun
-                        {
-                            let title = describe_actions(&plan);
-                            shown_plan::require_same_title(&cx.site.runs, shown, &title)?;
-                        }
+                        require_shown(cx, &plan, action, has_begun)?;
                         action.clone()
                     }
                     None => {
@@ -181,6 +181,10 @@ impl RecoverOptions {
             } else {
                 self.run_action(cx, &action).await?
             };
+
+            // Also if the action has failed: its own report says how to go on.
+            let command = action.to_string();
+            done.hints.retain(|hint| !hint.ends_with_command(&command));
             if report.end != RunEnd::Done || cx.mode.plan_only {
                 return Ok(report);
             }
@@ -192,8 +196,6 @@ impl RecoverOptions {
                 cx.warn(None, format!("the fenced nodes have no out-of-service taint, so their pods may not move: {why}"));
             }
 
-            let command = action.to_string();
-            done.hints.retain(|hint| !hint.ends_with_command(&command));
             done.hints = deduplicate_hints(done.hints.iter().chain(&report.next));
             done.hints.retain(|hint| {
                 !hint.ends_with_command("recover") && !outcome::is_about_health(hint)
@@ -359,7 +361,36 @@ fn describe_actions(plan: &RecoveryPlan) -> String {
     if actions.is_empty() {
         return "The cluster now".to_owned();
     }
-    format!("To do: {}", actions.join(", then "))
+    format!("{TITLE_PREFIX}{}", actions.join(TITLE_SEPARATOR))
+}
+
+/// Returns true if a title by [`describe_actions`] names `action`.
+fn is_in_title(title: &str, action: &RecoveryAction) -> bool {
+    let actions = title.strip_prefix(TITLE_PREFIX).unwrap_or_default();
+    let action = action.to_string();
+    actions.split(TITLE_SEPARATOR).any(|named| named == action)
+}
+
+/// Refuses the next `action` of `plan` if the operator has confirmed a shown plan without it.
+/// Before the first action, the whole plan must be the same.
+fn require_shown(
+    cx: &RunContext,
+    plan: &RecoveryPlan,
+    action: &RecoveryAction,
+    has_begun: bool,
+) -> Result<(), OperationError> {
+    let (runs, Some(shown)) = (&cx.site.runs, &cx.site.shown_plan) else {
+        return Ok(());
+    };
+    if !has_begun {
+        return shown_plan::require_same_title(runs, shown, &describe_actions(plan));
+    }
+    if shown_plan::has_title(runs, shown, |title| is_in_title(title, action)) {
+        return Ok(());
+    }
+
+    let why = format!("the cluster now needs what the confirmed plan did not show: {action}");
+    Err(OperationError::new(why).hint(suggest_command("show a new plan", "kopsrun recover --plan")))
 }
 
 fn show_assessment(cx: &RunContext, plan: &RecoveryPlan) -> std::io::Result<()> {
@@ -482,4 +513,22 @@ fn describe_end(
     }
     let why = format!("the cluster is not whole, and the rest needs you{unchanged}");
     OperationReport::failed(OperationError::new(why)).hints(problems)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_title_names_only_its_own_actions() {
+        let replace = |node: &str| RecoveryAction::ReplaceNode(node.to_owned());
+        let title = describe_actions(&RecoveryPlan {
+            actions: vec![RecoveryAction::FromSurvivor(None), replace("node12")],
+            ..RecoveryPlan::default()
+        });
+        assert!(is_in_title(&title, &replace("node12")));
+        assert!(!is_in_title(&title, &replace("node1")));
+        assert!(!is_in_title(&title, &RecoveryAction::StartEtcd));
+        assert!(!is_in_title("replace-node node1", &replace("node1")));
+    }
 }
