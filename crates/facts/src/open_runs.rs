@@ -35,7 +35,21 @@ fn keep_latest(runs: &[RunSummary]) -> impl Iterator<Item = &RunSummary> {
     let same = move |run: &RunSummary, later: &RunSummary| {
         later.state != RunState::Ended(RunEnd::Refused) && request(run) == request(later)
     };
-    let later = move |index: usize, run| runs[index + 1..].iter().any(|other| same(run, other));
+    // An older run that was resumed can finish after a newer one has stopped.
+    let has_finished_after = |run: &RunSummary, older: &RunSummary| {
+        older.state == RunState::Ended(RunEnd::Done)
+            && run.state != RunState::Running
+            && older.last > run.last
+    };
+    let later = move |index: usize, run| {
+        let resumed = runs[..index]
+            .iter()
+            .filter(|older| has_finished_after(run, older));
+        runs[index + 1..]
+            .iter()
+            .chain(resumed)
+            .any(|other| same(run, other))
+    };
     let all = runs.iter().enumerate();
     all.filter(move |(index, run)| !later(*index, run))
         .map(|(_, run)| run)
@@ -89,5 +103,18 @@ mod tests {
     fn a_killed_run_is_listed_until_another_does_its_work() {
         assert!(!is_listed_after(RunEnd::Done));
         assert!(is_listed_after(RunEnd::Refused));
+    }
+
+    #[test]
+    fn a_stuck_run_is_over_when_an_older_one_finishes_after_it() {
+        let run = |end, second| RunSummary {
+            meta: RunMeta::new("patch", &[], Vec::new()),
+            state: RunState::Ended(end),
+            last: Timestamp::constant(second, 0),
+        };
+        let count_open =
+            |done| list_open_runs(&[run(RunEnd::Done, done), run(RunEnd::Stuck, 2)]).len();
+        assert_eq!(count_open(1), 1);
+        assert_eq!(count_open(3), 0);
     }
 }

@@ -4,7 +4,7 @@
 use super::advisory::FixState;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_facts::system_packages::PackageUpdate;
-use kopsrun_journal::{RunEnd, RunState};
+use kopsrun_journal::{RunEnd, RunState, RunSummary};
 use kopsrun_step_engine::intents::read_intent;
 use kopsrun_step_engine::{OperationError, RunContext};
 use serde::{Deserialize, Serialize};
@@ -49,7 +49,7 @@ pub(super) fn find_unfinished_report(
     let mut tries = cx.list_tries(&[super::COMMAND], since)?;
     // A resumed run goes by its own boot IDs, or it would reboot what a later run has finished.
     tries.sort_by_key(|run| run.meta.id != cx.run.id());
-    let written = tries.into_iter().find_map(|run| {
+    let written = tries.iter().find_map(|run| {
         let hosts = read_intent::<BTreeMap<String, PatchedHost>>(&cx.site, &run.meta.id, FILE);
         Some((hosts.transpose()?, run))
     });
@@ -61,6 +61,21 @@ pub(super) fn find_unfinished_report(
     for (host, done) in &mut hosts {
         if let Some(newer) = read_intent(&cx.site, &last.meta.id, &host_file(host))? {
             *done = newer;
+        }
+    }
+
+    // An older run that was resumed afterwards may have finished these hosts.
+    let has_finished_later = |run: &&RunSummary| {
+        last.meta.id != cx.run.id()
+            && run.last > last.last
+            && run.state == RunState::Ended(RunEnd::Done)
+    };
+    for run in tries.iter().filter(has_finished_later) {
+        let finished = read_intent::<BTreeMap<String, PatchedHost>>(&cx.site, &run.meta.id, FILE)?;
+        for (host, done) in finished.unwrap_or_default() {
+            if done.out_of_service_since.is_none() {
+                hosts.remove(&host);
+            }
         }
     }
 
@@ -137,7 +152,7 @@ impl PatchedHost {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kopsrun_journal::{RecordedRun, RunMeta};
+    use kopsrun_journal::{EventSink, RecordedRun, RunMeta};
     use kopsrun_step_engine::RunMode;
     use kopsrun_step_engine::test_cluster::TestCluster;
     use std::sync::Arc;
@@ -164,5 +179,37 @@ mod tests {
         let found = runs.map(|cx| find_unfinished_report(&cx).expect("a report"));
         assert_eq!(found[0]["node4"].boot_id_before, "first");
         assert_eq!(found[1]["node4"].boot_id_before, "second");
+    }
+
+    #[test]
+    fn a_host_that_an_older_run_has_finished_since_is_not_taken_over() {
+        let cluster = TestCluster::new();
+        let site = &cluster.cx.site;
+        let begin_run = || {
+            let meta = RunMeta::new(crate::patch::COMMAND, &[], Vec::new());
+            RecordedRun::create(&site.runs, meta, None).expect("a run")
+        };
+        let end_run = |run: RecordedRun, end, report: serde_json::Value| {
+            run.write_file(FILE, report.to_string().as_bytes())
+                .expect("written");
+            let event = site.hint_completer.build_end_event(end, 0, None, &[]);
+            run.emit_synced(event).expect("written");
+            // Records have their times in milliseconds.
+            std::thread::sleep(std::time::Duration::from_millis(5));
+        };
+
+        let (resumed, stuck) = (begin_run(), begin_run());
+        let out = serde_json::json!({ "out_of_service_since": Timestamp::now() });
+        end_run(
+            stuck,
+            RunEnd::Stuck,
+            serde_json::json!({ "node4": out, "node5": out }),
+        );
+        end_run(resumed, RunEnd::Done, serde_json::json!({ "node4": {} }));
+
+        let run = Arc::new(begin_run());
+        let cx = RunContext::new(site.clone(), run, RunMode::default(), Default::default());
+        let found = find_unfinished_report(&cx).expect("a report");
+        assert_eq!(Vec::from_iter(found.keys()), ["node5"]);
     }
 }
