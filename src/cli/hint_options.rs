@@ -27,7 +27,7 @@ struct TypedOption {
 }
 
 /// The options of one command line that hints may repeat.
-pub(super) struct HintOptions {
+pub(crate) struct HintOptions {
     grammar: Command,
     typed: Vec<TypedOption>,
     records: RecordArgs,
@@ -66,7 +66,20 @@ impl HintOptions {
         }
     }
 
-    pub(super) fn into_completer(self, context: &CommandContext) -> HintCompleter {
+    /// Returns the inventory of a run record as if it had been typed, for `resume`.
+    pub(crate) fn from_inventory(sources: &[PathBuf], records: RecordArgs) -> Self {
+        let typed = sources.iter().map(|source| TypedOption {
+            name: "inventory".to_owned(),
+            value: Some(source.display().to_string()),
+        });
+        Self {
+            grammar: super::grammar(),
+            typed: typed.collect(),
+            records,
+        }
+    }
+
+    pub(crate) fn into_completer(self, context: &CommandContext) -> HintCompleter {
         if self.typed.is_empty() {
             return HintCompleter::default();
         }

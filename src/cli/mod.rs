@@ -22,7 +22,7 @@ pub(crate) mod failure;
 mod grammar;
 mod guesses;
 mod help;
-mod hint_options;
+pub(crate) mod hint_options;
 mod installed_ansible;
 mod inventory_scope;
 pub(crate) mod list_tasks;

@@ -2,6 +2,7 @@
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::hint_options::HintOptions;
 use crate::cli::operation_args::{OperationArgs, run_request};
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::{prompt, run_record};
@@ -70,6 +71,11 @@ pub(super) fn run(args: &ResumeArgs, context: &CommandContext) -> Result<u8, Cli
     }
     let mut site = operation.site(context)?;
     site.steps = site.steps.for_resume(&meta)?;
+    // Without the inventory, a pasted hint would act on the default cluster.
+    let recorded = HintOptions::from_inventory(&meta.inventory, operation.records.clone());
+    site.hint_completer = site
+        .hint_completer
+        .followed_by(recorded.into_completer(context));
 
     let (request, mut mode) = OperationRequest::from_record(&meta)?;
     // A confirmation that is stored in the run record stays valid.

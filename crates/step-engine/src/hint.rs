@@ -232,6 +232,17 @@ impl HintCompleter {
         Self(Some(Arc::new(list_options)))
     }
 
+    /// Returns a completer that appends the options of this one, and then what `next` still misses.
+    pub fn followed_by(self, next: Self) -> Self {
+        Self::new(move |arguments| {
+            let mut completed = arguments.to_vec();
+            for list_options in [&self.0, &next.0].into_iter().flatten() {
+                completed.extend(list_options(&completed));
+            }
+            completed.split_off(arguments.len())
+        })
+    }
+
     pub fn complete_hint(&self, hint: &OperatorHint) -> OperatorHint {
         let mut clauses = hint.clauses.clone();
         for clause in &mut clauses {
@@ -324,5 +335,18 @@ mod tests {
         let hint = suggest_command("see why", "kopsrun doctor");
         let once = deduplicate_hints([&hint, &hint]);
         assert_eq!(once, [hint]);
+    }
+
+    #[test]
+    fn a_later_completer_sees_the_options_of_the_first() {
+        let add = |name: &'static str| {
+            HintCompleter::new(move |arguments| {
+                let is_missing = !arguments.iter().any(|word| word == name);
+                Vec::from_iter(is_missing.then(|| name.to_owned()))
+            })
+        };
+        let completer = add("-b").followed_by(add("-b")).followed_by(add("-K"));
+        let hint = completer.complete_hint(&suggest_command("look", "kopsrun status"));
+        assert_eq!(hint.to_string(), "look: kopsrun status -b -K");
     }
 }
