@@ -96,7 +96,8 @@ impl CreateBackupArgs {
 
 pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     args.check_part()?;
-    let (mut code, set) = create_set(args, context)?;
+    let (created, set) = create_set(args, context)?;
+    let mut code = created;
 
     // A set that lacks a host or a copy is still worth verifying.
     if let Some(set) = set
@@ -104,7 +105,17 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
         && !context.cancel.is_cancelled()
     {
         let drill = DrillArgs::for_set(set.manifest.set, args.operation.clone(), context);
-        code = code.max(super::drill::run(&drill, &[], context)?);
+        let drilled = super::drill::run(&drill, &[], context)?;
+        code = code.max(drilled);
+
+        // The drill's "done" must not be the last line of a backup that has failed.
+        if drilled == 0 && created == ExitKind::Failed.code() {
+            let why = "the backup set passed its drill, but the backup is incomplete: see above";
+            let kept = args.job.keep.map(|_| "no old backup set was removed");
+            return Err(kept
+                .into_iter()
+                .fold(CliFailure::new(ExitKind::Failed, why), CliFailure::hint));
+        }
     }
 
     match args.job.keep {
