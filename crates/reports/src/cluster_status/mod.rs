@@ -14,12 +14,14 @@ use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::groups;
 use kopsrun_step_engine::hint::{OperatorHint, deduplicate_hints};
 use kopsrun_tools::backup::schedule::JobOverview;
-use overview::{build_overview, describe_routes, map_nodes_to_hosts};
+use overview::{build_status, describe_routes, map_nodes_to_hosts};
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// The message of the finding that etcd has no quorum.
+pub const QUORUM_LOST: &str = "etcd has lost its quorum: no writes are possible";
 /// The time limit for reading a worker. A dead worker must not delay the overview: the state of its
 /// node says enough.
 const WORKER_LIMIT: Duration = Duration::from_secs(5);
@@ -42,7 +44,7 @@ pub struct ClusterOverview {
     pub workers_not_read: usize,
     /// Each worker that was asked and can't be read, or that has a damaged file, with the reason.
     #[serde(skip)]
-    pub(crate) unread_workers: Vec<(String, String)>,
+    pub unread_workers: Vec<(String, String)>,
     /// True if a rotation of the CAs has begun, and is neither committed nor rolled back.
     pub is_rotating: bool,
     /// True if etcd doesn't say which cluster this is, and this controller hasn't seen it before.
@@ -147,7 +149,7 @@ pub async fn read_cluster(site: &ClusterSite) -> (ClusterOverview, Vec<String>) 
     let mut reader = StateReader::for_overview(site);
     let read = reader.decide(|state| {
         let routes = describe_routes(site, state);
-        let (mut overview, _) = build_overview(site, asked, Some(WORKER_LIMIT), state)?;
+        let (mut overview, _) = build_status(site, asked, state)?;
         overview.workers_not_read += workers.len() - asked.len();
         Ok((overview, routes?))
     });
@@ -161,7 +163,7 @@ pub async fn survey_cluster(site: &ClusterSite) -> ClusterSurvey {
     let workers = groups::plain_workers(site);
     super::observe_addresses(site).await;
     let mut reader = StateReader::for_overview(site);
-    let read = reader.decide(|state| build_overview(site, &workers, Some(WORKER_LIMIT), state));
+    let read = reader.decide(|state| build_status(site, &workers, state));
     let (overview, certificates) = read.await.unwrap_or_else(|stop| {
         let overview = ClusterOverview::from_stop(stop);
         (overview, CertificateListing::default())

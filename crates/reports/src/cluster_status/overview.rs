@@ -2,8 +2,9 @@
 
 use super::{
     BackupOverview, ClusterOverview, ExpiringCertificate, KubernetesOverview, NodeLine,
-    RunningOperation, problems,
+    RunningOperation, WORKER_LIMIT, api_hosts, problems,
 };
+use crate::finding::DoctorFinding;
 use kopsrun_cluster::kube::{Node, cordoned_by, kubelet_version, labels, ready, taints};
 use kopsrun_facts::api_route::{self, NodeRoute};
 use kopsrun_facts::backup_catalog::ListedSet;
@@ -79,6 +80,44 @@ pub(crate) fn build_overview(
         findings,
     };
     Ok((overview, listing))
+}
+
+/// Like [`build_overview`], and also asks each API server. One that answers hides those that don't.
+pub(super) fn build_status(
+    site: &ClusterSite,
+    workers: &[String],
+    state: &ClusterState,
+) -> PlanResult<(ClusterOverview, CertificateListing)> {
+    let (mut overview, listing) = build_overview(site, workers, Some(WORKER_LIMIT), state)?;
+    if overview.kubernetes.is_some() {
+        // A host that can't be read is reported already, and one without a node has no API server yet.
+        let nodes = state.nodes()?;
+        let mut hosts = api_hosts(site);
+        hosts.retain(|host| {
+            !listing.unread.iter().any(|(unread, _)| unread == host)
+                && state.find_node(site, nodes, host).is_some()
+        });
+        overview
+            .findings
+            .extend(find_unready_api_servers(&hosts, state)?);
+    }
+    Ok((overview, listing))
+}
+
+/// Returns a finding for each API server on `hosts` that fails two probes. The first one runs
+/// together with other checks of that host, and an API server gives etcd only two seconds.
+pub(crate) fn find_unready_api_servers(
+    hosts: &[String],
+    state: &ClusterState,
+) -> PlanResult<Vec<DoctorFinding>> {
+    let findings = collect_all(hosts.iter().map(|host| {
+        if state.host(host).is_api_server_ready()? {
+            return Ok(None);
+        }
+        let why = state.host(host).why_api_server_unready()?;
+        Ok(why.map(|why| problems::describe_unready_api_server(host, why)))
+    }))?;
+    Ok(findings.into_iter().flatten().collect())
 }
 
 /// Returns the inventory host of each node that has one, by the node's name.

@@ -1,6 +1,6 @@
 //! The faults that `status` shows. Each message names its subject itself.
 
-use super::{KubernetesOverview, NodeLine, api_hosts};
+use super::{KubernetesOverview, NodeLine, QUORUM_LOST, api_hosts};
 use crate::finding::FindingSeverity::{Bad, Warning};
 use crate::finding::{DoctorFinding, FindingCheck};
 use kopsrun_cluster::common_cause::{CommonCause, MAX_NAMED_HOSTS};
@@ -82,6 +82,19 @@ pub(super) fn check_kubernetes(kubernetes: &KubernetesOverview) -> Vec<DoctorFin
     findings
 }
 
+pub(super) fn describe_unready_api_server(host: &str, why: &str) -> DoctorFinding {
+    let why = why.replace('\n', " ");
+    FindingCheck::Api
+        .on_host(
+            host,
+            Bad,
+            format!("the API server on {host} isn't ready: {why}"),
+        )
+        .advise(
+            "read its log on the host: journalctl -u kube-apiserver; for a static pod: crictl logs",
+        )
+}
+
 /// Returns a finding for each node that is not Ready, or one for many with the same problem.
 fn check_readiness(nodes: &[NodeLine]) -> Vec<DoctorFinding> {
     let unready = nodes.iter().filter(|node| node.ready != "True");
@@ -143,7 +156,7 @@ pub(super) fn check_etcd(status: &EtcdStatus) -> Vec<DoctorFinding> {
 
     let mut findings: Vec<_> = status.split.iter().cloned().map(describe).collect();
     if !view.voters().has_quorum() {
-        let lost = describe("etcd has lost its quorum: no writes are possible".to_owned());
+        let lost = describe(QUORUM_LOST.to_owned());
         findings.push(lost.advise(suggest_command(
             "recover etcd with the least data loss",
             "kopsrun recover",

@@ -138,7 +138,7 @@ fn list_findings(site: &ClusterSite, state: &ClusterState) -> PlanResult<Vec<Doc
     if checkup.overview.kubernetes.is_some() {
         checks.extend([
             checkup.check_routes(&routes),
-            checkup.check_api_servers(&routes),
+            checkup.check_api_servers(),
             checkup.check_fence_devices(state.nodes()?),
             checkup.check_likeness(),
             Ok(checkup.check_roles(state.nodes()?)),

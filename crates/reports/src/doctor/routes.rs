@@ -2,7 +2,7 @@
 
 use super::FindingSeverity::{Bad, Warning};
 use super::{ClusterCheckup, DoctorFinding, FindingCheck};
-use crate::cluster_status::overview::list_routes;
+use crate::cluster_status::overview::{find_unready_api_servers, list_routes};
 use kopsrun_facts::api_route::{NodeRoute, VirtualIpHolders};
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
@@ -84,22 +84,11 @@ impl ClusterCheckup<'_> {
         }))
     }
 
-    /// Returns a finding for each API server that is not ready at a second probe. The first one ran
-    /// together with all other checks of that host, and an API server gives etcd only two seconds.
-    pub(super) fn check_api_servers(&self, survey: &RouteSurvey) -> PlanResult<Vec<DoctorFinding>> {
-        let mut doubted = groups::control_plane_hosts(self.site);
-        doubted.retain(|host| self.hosts.has_root(host) && !survey.serving.contains(host));
-
-        let findings = collect_all(doubted.iter().map(|host| {
-            let why = self.state.host(host).why_api_server_unready()?;
-            Ok(why.map(|why| {
-                let message = format!("its API server isn't ready: {}", why.replace('\n', " "));
-                FindingCheck::Api
-                    .on_host(host, Bad, message)
-                    .advise("read its log on the host: journalctl -u kube-apiserver; for a static pod: crictl logs")
-            }))
-        }))?;
-        Ok(findings.into_iter().flatten().collect())
+    /// Returns a finding for each API server that is not ready, on the hosts that can be read.
+    pub(super) fn check_api_servers(&self) -> PlanResult<Vec<DoctorFinding>> {
+        let mut hosts = groups::control_plane_hosts(self.site);
+        hosts.retain(|host| self.hosts.has_root(host));
+        find_unready_api_servers(&hosts, self.state)
     }
 
     /// Finds the API servers that run with an outdated list of the etcd members for events.
