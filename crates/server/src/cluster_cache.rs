@@ -49,6 +49,16 @@ impl ClusterSnapshot {
         (self.overview.etcd.as_ref()).is_some_and(|etcd| etcd.view.voters().has_quorum())
     }
 
+    /// Returns true if the check has failed to read the host, or one of its certificates.
+    pub fn is_unread(&self, host: &str) -> bool {
+        let mut unread = self
+            .certificates
+            .unread
+            .iter()
+            .chain(&self.overview.unread_workers);
+        unread.any(|(unread, _)| unread == host)
+    }
+
     /// Returns the number of hosts whose certificates are not all known.
     pub fn count_unread_hosts(&self) -> usize {
         let servers = self.certificates.unread.iter().map(|(host, _)| host);

@@ -27,6 +27,9 @@ pub struct RunRow {
     /// It runs, or ran, on another controller.
     pub elsewhere: bool,
     pub plan_only: bool,
+    /// It is a part of another run, which shows its steps too.
+    #[serde(skip)]
+    pub is_child: bool,
 }
 
 impl RunRow {
@@ -69,6 +72,7 @@ impl RunRow {
             state,
             elsewhere,
             plan_only: meta.only_plans(),
+            is_child: meta.parent.is_some(),
         }
     }
 }

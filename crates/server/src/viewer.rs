@@ -88,6 +88,7 @@ pub(crate) fn run_row(row: RunRow) -> RunRow {
         state: row.state,
         elsewhere: row.elsewhere,
         plan_only: row.plan_only,
+        is_child: row.is_child,
     }
 }
 

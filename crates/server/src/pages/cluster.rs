@@ -77,7 +77,7 @@ async fn read_active_runs(
     seen: Option<&ClusterSnapshot>,
     recent: &[RunRow],
 ) -> Vec<RunDetails> {
-    let is_active = |run: &RunRow| run.state == "running" && !run.plan_only;
+    let is_active = |run: &RunRow| run.state == "running" && !run.plan_only && !run.is_child;
     let earlier = seen
         .iter()
         .flat_map(|seen| &seen.overview.runs)
@@ -183,6 +183,8 @@ fn describe_overview(seen: &ClusterSnapshot, query: NodeQuery<'_>) -> Value {
         is_backup_old => backup.is_some_and(|backup| backup.is_old(Timestamp::now())),
         is_unidentified => overview.is_unidentified,
         certificate => Serde(&overview.certificate),
+        unread_workers => overview.workers_not_read,
+        waiting => Serde(overview.runs.iter().filter(|run| run.waits).take(FEW).collect::<Vec<_>>()),
         unread_hosts => seen.count_unread_hosts(),
         list => Serde(nodes.map(|nodes| query.select_page(nodes))),
     }

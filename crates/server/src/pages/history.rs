@@ -8,6 +8,7 @@ use crate::history::{ClusterHistory, ClusterIncident, EtcdSize, SAMPLE_INTERVAL}
 use crate::run_details::RunRow;
 use axum::response::Response;
 use jiff::{SignedDuration, Timestamp};
+use kopsrun_reports::cluster_status::QUORUM_LOST;
 use minijinja::value::Serde;
 use minijinja::{Value, context};
 use serde::Serialize;
@@ -99,11 +100,13 @@ struct HistoryEntry {
 }
 
 impl HistoryEntry {
-    /// Returns one entry for the problems of one failure, or `None` if there are none. The first
-    /// that names a node gives the text.
+    /// Returns one entry for the problems of one failure, or `None` if there are none. A lost
+    /// quorum gives the text, or else the first problem that names a node.
     fn from_incidents(group: &[&ClusterIncident], now: Timestamp) -> Option<Self> {
         let first = group.first()?;
-        let main = group.iter().find(|one| one.node.is_some()).unwrap_or(first);
+        let quorum = group.iter().find(|one| one.message == QUORUM_LOST);
+        let of_node = group.iter().find(|one| one.node.is_some());
+        let main = quorum.or(of_node).unwrap_or(first);
         let ended = group.iter().map(|one| one.ended.unwrap_or(now)).max()?;
         let is_resolved = group.iter().all(|one| one.ended.is_some());
         let others = group.iter().filter(|one| *one != main);

@@ -8,6 +8,7 @@ use axum::response::Response;
 use kopsrun_cluster::kube::{self, KubeClient, KubeError, Node, Pod};
 use kopsrun_facts::{capacity, fence, node};
 use kopsrun_reports::doctor::LossScope;
+use kopsrun_reports::finding::FindingSubject;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use minijinja::value::Serde;
 use minijinja::{Value, context};
@@ -99,8 +100,17 @@ pub(super) async fn show(page: PageRequest, Path(name): Path<String>) -> Respons
     let mut losses = outlook.iter().flat_map(|outlook| &outlook.losses);
     let loss = losses.find(|loss| Some(&loss.scope) == scope.as_ref());
     let data = outlook.and_then(|outlook| outlook.data.as_ref());
+    let is_read = seen
+        .as_ref()
+        .zip(host.as_ref())
+        .is_some_and(|(seen, host)| !seen.is_unread(host));
+    let subject = FindingSubject::Host(host.as_deref().unwrap_or(name).to_owned());
+    let findings = seen.iter().flat_map(|seen| &seen.overview.findings);
+    let problems = findings.filter(|finding| finding.subject == subject);
     let values = context! {
         tile => Serde(tile),
+        is_read => is_read,
+        problems => problems.map(|finding| finding.message.clone()).collect::<Vec<_>>(),
         has_no_tolerance => seen.as_ref().and_then(|seen| seen.overview.etcd.as_ref()).is_some_and(|etcd| etcd.view.voters().tolerance() == 0),
         loss => loss.map(|loss| forecast::describe_loss(loss, page.is_operator())),
         predicted => Serde(outlook.and(latest.made)),

@@ -6,8 +6,9 @@ use crate::cluster_cache::ClusterSnapshot;
 use kopsrun_cluster::{MemberHealth, ObservedMember};
 use kopsrun_facts::etcd::host_members::find_member_host;
 use kopsrun_operations::patch::PendingUpdates;
-use kopsrun_reports::cluster_status::NodeLine;
+use kopsrun_reports::cluster_status::{ClusterOverview, NodeLine};
 use kopsrun_reports::doctor::{LossOutlook, LossScope};
+use kopsrun_reports::finding::{FindingCheck, FindingSubject};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::groups;
 use serde::Serialize;
@@ -158,9 +159,29 @@ pub(super) fn list_tiles(site: &ClusterSite, seen: Option<&ClusterSnapshot>) -> 
                 tile.add_state(StatusTone::Bad, "can't be read");
             }
         }
+        add_doubts(&seen.overview, &mut tiles);
     }
     tiles.sort_by(|a, b| a.name.cmp(&b.name));
     tiles
+}
+
+/// Marks the nodes that Kubernetes may call Ready, although the last check has seen a fault.
+fn add_doubts(overview: &ClusterOverview, tiles: &mut [MachineTile]) {
+    let mut doubts = BTreeMap::new();
+    for (host, _) in &overview.unread_workers {
+        doubts.insert(host, "not read over SSH");
+    }
+    for finding in &overview.findings {
+        if let (FindingCheck::Api, FindingSubject::Host(host)) = (finding.check, &finding.subject) {
+            doubts.insert(host, "API server not ready");
+        }
+    }
+
+    for tile in tiles {
+        if let Some(state) = tile.host.as_ref().and_then(|host| doubts.get(host)) {
+            tile.add_state(StatusTone::Warn, state);
+        }
+    }
 }
 
 fn find_tile<'a>(tiles: &'a mut [MachineTile], host: &str) -> Option<&'a mut MachineTile> {
@@ -195,8 +216,7 @@ fn add_members(
             tile.state = "healthy";
         }
         // Without a quorum all members are unhealthy. A host that can't be read must stand out.
-        let mut unread = seen.certificates.unread.iter();
-        let is_unread = unread.any(|(host, _)| tile.host.as_ref() == Some(host));
+        let is_unread = tile.host.as_ref().is_some_and(|host| seen.is_unread(host));
         if badge.tone == StatusTone::Bad && !is_unread {
             tile.add_state(StatusTone::Bad, "etcd is unhealthy");
         }
