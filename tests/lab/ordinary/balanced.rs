@@ -51,11 +51,12 @@ fn a_new_control_plane_node_can_hold_the_virtual_ip() {
 
     jobs::schedule_verified_backup(&cluster.0);
     cluster.0.start_newer_machine("node1");
+    cluster
+        .0
+        .kopsrun(&["replace-node", "node1", "--plan", "-v"])
+        .says(0, &["2 of 3 control-plane nodes can hold it"]);
     let said = jobs::replace_node(&cluster.0, "node1");
-    assert!(
-        said.contains("2 of 3 control-plane nodes can hold it") && said.contains(ZONE),
-        "{said}"
-    );
+    assert!(said.contains(ZONE), "{said}");
     assert!(!said.contains("package keepalived"), "{said}");
     assert_eq!(count_kubeadm_joins(&cluster.0), 1);
     let make_super_admin = "kubeadm init phase kubeconfig super-admin";
