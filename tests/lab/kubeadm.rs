@@ -72,6 +72,7 @@ fn a_cluster_of_kubeadm_loses_its_endpoint() {
         "node5",
         "--fenced=node1",
         "--yes",
+        "-v",
     ];
     lab.kopsrun(&replace)
         .says(0, &["10.99.0.11 = node1", "3 voters, all healthy"]);
