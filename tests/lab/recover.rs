@@ -115,8 +115,9 @@ fn new_keys_are_confirmed_by_their_fingerprints(lab: &TestLab) {
         &["confirmed by --host-key", "--accept-new-host-key node3"],
     );
 
-    let listed = format!("kopsrun_host_key={}", lab.host_key_fingerprint("node3"));
-    plan(&["-e", &listed]).says(
+    let listed = format!("kopsrun_host_key: {}", lab.host_key_fingerprint("node3"));
+    lab.write("host_vars/node3.yml", &listed);
+    plan(&[]).says(
         0,
         &[
             "confirmed by the inventory",
