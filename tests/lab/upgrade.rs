@@ -117,7 +117,7 @@ fn a_slow_worker_does_not_hold_up_the_others() {
     .says(
         0,
         &[
-            "for 4 waves",
+            "(up to 2 at a time)",
             "node6: done (1 of 3)",
             "5 nodes, all healthy",
         ],

@@ -442,7 +442,7 @@ fn a_cluster_that_was_off_for_a_year_comes_back_with_one_command() {
         "no API server is ready, so nodes and workloads are not checked",
         "nothing is left to recover",
     ];
-    let recovery = run(lab, "recover --yes --accept-new-host-key node1");
+    let recovery = run(lab, "recover --yes --accept-new-host-key node1 -v");
     assert!(
         !recovery
             .says(0, &expected)
