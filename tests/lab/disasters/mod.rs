@@ -158,7 +158,7 @@ fn the_control_plane_takes_its_new_certificates() {
     lab.kopsrun(&["certs", "list", "--bad"])
         .says(0, &["kubernetes-admin"]);
 
-    lab.kopsrun(&[&renew[..], &["--valid-for", "365d"]].concat())
+    lab.kopsrun(&[&renew[..], &["--valid-for", "365d", "-v"]].concat())
         .says(0, &["restarting kube-apiserver", "front-proxy"]);
     assert!(pids().iter().zip(&before).all(|(now, then)| now != then));
     assert_eq!(
