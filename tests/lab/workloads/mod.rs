@@ -169,7 +169,7 @@ fn a_fault_that_sleeps_stops_the_upgrade_at_the_first_node() {
         run(
             lab,
             &format!(
-                "upgrade --to {NEW} --yes --soak 0 --skip-check=backup --ready-timeout {limit}"
+                "upgrade --to {NEW} --yes --soak 0 --skip-check=backup --ready-timeout {limit}s"
             ),
         )
     };
