@@ -28,8 +28,13 @@ impl ReleaseVersion {
     /// Parses a version as a person asks for it, such as `1.35` or `v1.35.2`, into its two or three
     /// numbers.
     pub fn parse_wanted(text: &str) -> Option<Vec<u32>> {
+        // Rust's parser would take a sign.
+        if text.contains('+') {
+            return None;
+        }
+
         let parts = text.strip_prefix('v').unwrap_or(text).split('.');
-        let numbers = parts.map(|part| part.parse().ok().filter(|_| !part.starts_with('+')));
+        let numbers = parts.map(|part| part.parse().ok());
         let numbers: Vec<u32> = numbers.collect::<Option<_>>()?;
         matches!(numbers.len(), 2 | 3).then_some(numbers)
     }

@@ -342,7 +342,11 @@ mod tests {
         let add = |name: &'static str| {
             HintCompleter::new(move |arguments| {
                 let is_missing = !arguments.iter().any(|word| word == name);
-                Vec::from_iter(is_missing.then(|| name.to_owned()))
+                if is_missing {
+                    vec![name.to_owned()]
+                } else {
+                    Vec::new()
+                }
             })
         };
         let completer = add("-b").followed_by(add("-b")).followed_by(add("-K"));

@@ -210,6 +210,6 @@ mod tests {
         let run = Arc::new(begin_run());
         let cx = RunContext::new(site.clone(), run, RunMode::default(), Default::default());
         let found = find_unfinished_report(&cx).expect("a report");
-        assert_eq!(Vec::from_iter(found.keys()), ["node5"]);
+        assert_eq!(found.keys().collect::<Vec<_>>(), ["node5"]);
     }
 }
