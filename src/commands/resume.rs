@@ -148,33 +148,23 @@ fn find_undone(runs: &[RunSummary]) -> Option<&RunMeta> {
     (last.state == RunState::Ended(RunEnd::Unwound)).then_some(&last.meta)
 }
 
-/// Returns the runs that can be resumed. A later run of the same command replaces an earlier one.
+/// Returns the runs that can be resumed, and whose work no other run has taken over.
 fn list_unfinished(runs: &[RunSummary]) -> Vec<RunMeta> {
-    let is_replaced = |index: usize, meta: &RunMeta| {
-        runs[index + 1..].iter().any(|later| {
-            later.state != RunState::Ended(RunEnd::Refused)
-                && (&later.meta.command, &later.meta.inventory) == (&meta.command, &meta.inventory)
-                && without_consent(&later.meta).eq(without_consent(meta))
-        })
+    let is_replaced = |run: &RunSummary| {
+        runs.iter()
+            .any(|other| other.meta.inventory == run.meta.inventory && run.is_replaced_by(other))
     };
 
-    let unfinished = runs.iter().enumerate().filter(|(index, run)| {
+    let unfinished = runs.iter().filter(|run| {
         let is_resumable =
             run.meta.is_repeated() || OperationRequest::from_record(&run.meta).is_ok();
         run.is_unfinished()
             && is_resumable
-            && !is_replaced(*index, &run.meta)
+            && !is_replaced(run)
             // A child run is resumed with its parent.
             && run.meta.parent.is_none()
     });
-    unfinished.map(|(_, run)| run.meta.clone()).collect()
-}
-
-/// Returns the arguments of a run without those that only confirm it.
-fn without_consent(meta: &RunMeta) -> impl Iterator<Item = &String> {
-    meta.arguments.iter().filter(|word| {
-        !["--yes", "-y"].contains(&word.as_str()) && !word.starts_with("--shown-plan=")
-    })
+    unfinished.map(|run| run.meta.clone()).collect()
 }
 
 /// Refuses an inventory on the command line that differs from the one in the run record.

@@ -90,11 +90,11 @@ fn one_signal_ends_a_prompt() {
 
 /// The record of a process that was killed at its question, or behind its first step.
 fn leave_run(case: &WrongInput, node: &str, inventory: &str, has_step: bool) -> String {
-    let meta = RunMeta::new(
-        "replace-node",
-        &[node.to_owned()],
-        vec![case.path().join(inventory)],
-    );
+    let inventory = vec![case.path().join(inventory)];
+    let meta = RunMeta {
+        options: serde_json::json!({ "node": node }),
+        ..RunMeta::new("replace-node", &[node.to_owned()], inventory)
+    };
     let root = case.path().join(".local/state/kopsrun/runs");
     let run = RecordedRun::create(&root, meta, None).expect("a record");
     let mut events =

@@ -198,6 +198,21 @@ impl RunSummary {
         let open = [RunEnd::Stuck, RunEnd::Interrupted].map(RunState::Ended);
         (self.state == RunState::Killed || open.contains(&self.state)) && !self.meta.only_plans()
     }
+
+    /// Returns whether `other`, a run on the same cluster, has taken over the work of this one, so
+    /// that this one needs no `resume`.
+    pub fn is_replaced_by(&self, other: &Self) -> bool {
+        let has_taken_over = if other.meta.id > self.meta.id {
+            // A run that was refused has finished nothing.
+            other.state != RunState::Ended(RunEnd::Refused)
+        } else {
+            // An older run that was resumed can finish after a newer one has stopped.
+            other.state == RunState::Ended(RunEnd::Done)
+                && self.state != RunState::Running
+                && other.last > self.last
+        };
+        has_taken_over && self.meta.is_same_request(&other.meta)
+    }
 }
 
 impl RunState {

@@ -75,6 +75,19 @@ impl RunMeta {
         ["play", "exec", "facts"].contains(&self.command.as_str())
     }
 
+    /// Returns whether both runs were asked for the same work, with or without `--yes`.
+    pub(super) fn is_same_request(&self, other: &Self) -> bool {
+        let options = |meta: &Self| {
+            let mut options = meta.options.as_object().cloned().unwrap_or_default();
+            options.remove("yes");
+            options
+        };
+        // Only the arguments say what a play does.
+        self.command == other.command
+            && options(self) == options(other)
+            && (!self.is_repeated() || self.arguments == other.arguments)
+    }
+
     /// Returns the command line without `kopsrun`, and with secrets replaced.
     pub fn line(&self) -> String {
         // `backup create` is a verb of two words, and the second is an argument too.

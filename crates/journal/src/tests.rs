@@ -268,3 +268,46 @@ fn ids_of_one_second_differ_and_are_in_order() {
 
     assert!(ids.is_sorted_by(|earlier, later| earlier < later));
 }
+
+/// Returns the summary of a run whose last event came at `second`. Ids sort by the start.
+fn summarize(id: &str, command: &str, state: RunState, second: i64) -> RunSummary {
+    RunSummary {
+        meta: RunMeta {
+            id: id.to_owned(),
+            ..RunMeta::new(command, &[], Vec::new())
+        },
+        state,
+        last: jiff::Timestamp::constant(second, 0),
+    }
+}
+
+#[test]
+fn a_killed_run_is_replaced_by_a_later_one_that_is_not_refused() {
+    let mut killed = summarize("1", "patch", RunState::Killed, 1);
+    killed.meta.options = serde_json::json!({ "yes": true });
+    let later = |command, end| summarize("2", command, RunState::Ended(end), 2);
+
+    assert!(killed.is_replaced_by(&later("patch", RunEnd::Done)));
+    assert!(!killed.is_replaced_by(&later("patch", RunEnd::Refused)));
+    assert!(!killed.is_replaced_by(&later("upgrade", RunEnd::Done)));
+    assert!(!killed.is_replaced_by(&killed));
+}
+
+#[test]
+fn a_stuck_run_is_replaced_by_an_older_one_that_finishes_after_it() {
+    let stuck = summarize("2", "patch", RunState::Ended(RunEnd::Stuck), 2);
+    let older = |second| summarize("1", "patch", RunState::Ended(RunEnd::Done), second);
+
+    assert!(!stuck.is_replaced_by(&older(1)));
+    assert!(stuck.is_replaced_by(&older(3)));
+}
+
+#[test]
+fn a_play_is_not_replaced_by_a_play_of_another_playbook() {
+    let killed = summarize("1", "play", RunState::Killed, 1);
+    let mut later = summarize("2", "play", RunState::Ended(RunEnd::Done), 2);
+    assert!(killed.is_replaced_by(&later));
+
+    later.meta.arguments = vec!["other.yml".to_owned()];
+    assert!(!killed.is_replaced_by(&later));
+}
