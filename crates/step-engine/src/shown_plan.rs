@@ -15,42 +15,25 @@ pub fn require_same_steps(
     shown: &str,
     steps: &[PlannedStep],
 ) -> Result<(), OperationError> {
-    require_shown(runs, shown, |_, then| open_steps(then) == open_steps(steps))
-}
-
-/// Refuses unless the run `shown` has a plan with this title. The title of a recovery names all its
-/// actions, of which only the first has steps.
-pub fn require_same_title(runs: &Path, shown: &str, title: &str) -> Result<(), OperationError> {
-    require_shown(runs, shown, |then, _| then == title)
-}
-
-/// Returns true if the run `shown` has a plan whose title satisfies `is_meant`, and can be read.
-pub fn has_title(runs: &Path, shown: &str, is_meant: impl Fn(&str) -> bool) -> bool {
-    require_shown(runs, shown, |then, _| is_meant(then)).is_ok()
-}
-
-/// `is_meant` gets the title and the steps of each plan that was shown.
-fn require_shown(
-    runs: &Path,
-    shown: &str,
-    is_meant: impl Fn(&str, &[PlannedStep]) -> bool,
-) -> Result<(), OperationError> {
     let (meta, records) = kopsrun_journal::open(runs, shown).map_err(|error| {
         OperationError::new(format!("the plan that was shown can't be read: {error}"))
     })?;
 
     // Compare the id, because the alias `last` would resolve to the current run.
     let is_same = meta.id == shown && records.iter().any(|record| {
-        matches!(&record.event, RunEvent::Plan { title, steps, .. } if is_meant(title, steps))
+        matches!(&record.event, RunEvent::Plan { steps: then, .. } if open_steps(then) == open_steps(steps))
     });
     if is_same {
         Ok(())
     } else {
-        Err(
-            OperationError::new("the plan has changed since it was shown; nothing was changed")
-                .hint("show the plan again, and run that one"),
-        )
+        Err(refuse_changed_plan())
     }
+}
+
+/// Builds the refusal of a run that has changed nothing yet, and whose plan is not the shown one.
+pub fn refuse_changed_plan() -> OperationError {
+    OperationError::new("the plan has changed since it was shown; nothing was changed")
+        .hint("show the plan again, and run that one")
 }
 
 /// Returns the id and title of each step that is not done, other than the two waits above.
@@ -98,8 +81,6 @@ mod tests {
         assert!(allows(std::slice::from_ref(&drain)));
         assert!(!allows(&[drain, step("Remove etcd member node4", "")]));
         assert!(!allows(&[]));
-        assert!(require_same_title(runs.path(), run.id(), "Remove node4").is_ok());
-        assert!(require_same_title(runs.path(), run.id(), "Remove node5").is_err());
 
         let refuse = |id: &str| {
             require_same_steps(runs.path(), id, &[])

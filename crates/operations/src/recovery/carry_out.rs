@@ -34,13 +34,13 @@ use std::time::Duration;
 /// The file in the run record that holds the end of each member's log, from the time when the run
 /// first decided to replace data.
 const LOG_ENDS: &str = "log-ends.json";
+/// The file in the record of a plan that lists its actions. Only the first action has steps.
+const SHOWN_ACTIONS: &str = "actions.json";
 /// The time that Kubernetes controllers and pods get to recover after the last operation.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 /// The time limit for a kubelet to report Ready to an API server that has come back.
 const READY_LIMIT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
-const TITLE_PREFIX: &str = "To do: ";
-const TITLE_SEPARATOR: &str = ", then ";
 
 /// The actions of a recovery that this process has finished.
 #[derive(Default)]
@@ -146,7 +146,7 @@ impl RecoverOptions {
                 show_assessment(cx, &plan)?;
                 match plan.actions.first() {
                     Some(action) => {
-                        require_shown(cx, &plan, action, has_begun)?;
+                        require_shown(cx, &plan, action, !has_begun && done.actions.is_empty())?;
                         action.clone()
                     }
                     None => {
@@ -356,19 +356,15 @@ fn has_finished_action(cx: &RunContext) -> Result<bool, OperationError> {
     }))
 }
 
-fn describe_actions(plan: &RecoveryPlan) -> String {
-    let actions: Vec<_> = plan.actions.iter().map(ToString::to_string).collect();
-    if actions.is_empty() {
-        return "The cluster now".to_owned();
-    }
-    format!("{TITLE_PREFIX}{}", actions.join(TITLE_SEPARATOR))
+fn list_actions(plan: &RecoveryPlan) -> Vec<String> {
+    plan.actions.iter().map(ToString::to_string).collect()
 }
 
-/// Returns true if a title by [`describe_actions`] names `action`.
-fn is_in_title(title: &str, action: &RecoveryAction) -> bool {
-    let actions = title.strip_prefix(TITLE_PREFIX).unwrap_or_default();
-    let action = action.to_string();
-    actions.split(TITLE_SEPARATOR).any(|named| named == action)
+fn describe_actions(plan: &RecoveryPlan) -> String {
+    if plan.actions.is_empty() {
+        return "The cluster now".to_owned();
+    }
+    format!("To do: {}", list_actions(plan).join(", then "))
 }
 
 /// Refuses the next `action` of `plan` if the operator has confirmed a shown plan without it.
@@ -377,15 +373,17 @@ fn require_shown(
     cx: &RunContext,
     plan: &RecoveryPlan,
     action: &RecoveryAction,
-    has_begun: bool,
+    is_first: bool,
 ) -> Result<(), OperationError> {
-    let (runs, Some(shown)) = (&cx.site.runs, &cx.site.shown_plan) else {
+    let Some(id) = &cx.site.shown_plan else {
         return Ok(());
     };
-    if !has_begun {
-        return shown_plan::require_same_title(runs, shown, &describe_actions(plan));
+
+    let shown: Vec<String> = read_intent(&cx.site, id, SHOWN_ACTIONS)?.unwrap_or_default();
+    if is_first && shown != list_actions(plan) {
+        return Err(shown_plan::refuse_changed_plan());
     }
-    if shown_plan::has_title(runs, shown, |title| is_in_title(title, action)) {
+    if shown.contains(&action.to_string()) {
         return Ok(());
     }
 
@@ -394,6 +392,11 @@ fn require_shown(
 }
 
 fn show_assessment(cx: &RunContext, plan: &RecoveryPlan) -> std::io::Result<()> {
+    if cx.mode.plan_only {
+        let actions = serde_json::json!(list_actions(plan)).to_string();
+        cx.run.write_file(SHOWN_ACTIONS, actions.as_bytes())?;
+    }
+
     let mut notes = plan.notes.clone();
     PlanImpact::sort_notes(&mut notes);
     cx.emit_synced(RunEvent::Plan {
@@ -518,17 +521,29 @@ fn describe_end(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kopsrun_step_engine::test_cluster::TestCluster;
 
     #[test]
-    fn a_title_names_only_its_own_actions() {
+    fn only_the_actions_that_were_shown_are_run() {
         let replace = |node: &str| RecoveryAction::ReplaceNode(node.to_owned());
-        let title = describe_actions(&RecoveryPlan {
-            actions: vec![RecoveryAction::FromSurvivor(None), replace("node12")],
+        let plan = |actions: &[RecoveryAction]| RecoveryPlan {
+            actions: actions.to_vec(),
             ..RecoveryPlan::default()
-        });
-        assert!(is_in_title(&title, &replace("node12")));
-        assert!(!is_in_title(&title, &replace("node1")));
-        assert!(!is_in_title(&title, &RecoveryAction::StartEtcd));
-        assert!(!is_in_title("replace-node node1", &replace("node1")));
+        };
+        let shown = [RecoveryAction::FromSurvivor(None), replace("node12")];
+        let cluster = TestCluster::new();
+        let mut cx = cluster.cx.clone();
+        cx.mode.plan_only = true;
+        show_assessment(&cx, &plan(&shown)).expect("it is recorded");
+        cx.site.shown_plan = Some(cx.run.id().to_owned());
+
+        let allows = |actions: &[RecoveryAction], is_first| {
+            require_shown(&cx, &plan(actions), &actions[0], is_first).is_ok()
+        };
+        assert!(allows(&shown, true));
+        assert!(!allows(&shown[..1], true));
+        assert!(allows(&shown[1..], false));
+        assert!(!allows(&[replace("node1")], false));
+        assert!(!allows(&[RecoveryAction::StartEtcd], false));
     }
 }
