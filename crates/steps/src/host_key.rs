@@ -2,6 +2,7 @@
 //! option, the inventory or the operator confirms it.
 
 use futures::future::join_all;
+use kopsrun_connection::HostKey;
 use kopsrun_facts::addresses;
 use kopsrun_facts::host_key::{UntrustedKey, is_key_rejected};
 use kopsrun_journal::{EventSink, MessageLevel, PlannedStep, RunEvent};
@@ -141,7 +142,7 @@ pub async fn prepare(
     // Pin the key: neither a known key nor a lax policy may admit another machine, now or on a
     // reconnect.
     if let KeyConsent::Fingerprint(fingerprint) = consent {
-        confirm(cx, host, consent).await?;
+        confirm(cx, host, &scan(cx, host).await?, consent).await?;
         let target = (cx.site.target)(host)?;
         cx.site.pool.pin_host_key(&target, fingerprint).await;
     }
@@ -149,7 +150,7 @@ pub async fn prepare(
     // A plan asks no question. It shows the key, which `decide` reads.
     let is_only_shown = cx.mode.plan_only && matches!(consent, KeyConsent::None);
     if is_key_rejected(&cx.site, host).await && !is_only_shown {
-        confirm(cx, host, consent).await?;
+        confirm(cx, host, &scan(cx, host).await?, consent).await?;
     }
     addresses::observe(&cx.site, Some(host)).await;
     Ok(())
@@ -197,20 +198,18 @@ pub async fn store_confirmed_keys(
             listed.insert(host, key);
         }
     }
-    let scans = listed.keys().map(async |host| {
-        let target = (cx.site.target)(host).ok()?;
-        let scanned = kopsrun_connection::scan_host_key(&target, &cx.site.pool).await;
-        Some(scanned.ok()?.fingerprint)
-    });
+    let scans = listed.keys().map(async |host| scan(cx, host).await.ok());
     let presented = join_all(scans).await;
 
     // A fingerprint confirms one machine, also if cloned machines share the key.
     let mut unused = fingerprint;
-    for ((host, listed), presented) in listed.iter().zip(presented) {
-        let Some(presented) = presented else { continue };
-        let is_given = unused.take_if(|given| *given == presented).is_some();
-        if is_given || listed.as_ref() == Some(&presented) {
-            confirm(cx, host, &KeyConsent::Fingerprint(presented)).await?;
+    for ((host, listed), scanned) in listed.iter().zip(presented) {
+        let Some(scanned) = scanned else { continue };
+        let fingerprint = &scanned.fingerprint;
+        let is_given = unused.take_if(|given| given == fingerprint).is_some();
+        if is_given || listed.as_ref() == Some(fingerprint) {
+            let consent = KeyConsent::Fingerprint(fingerprint.clone());
+            confirm(cx, host, &scanned, &consent).await?;
         }
     }
 
@@ -232,18 +231,28 @@ pub async fn record_unconfirmed_key(
     cx: &RunContext,
     hosts: &[String],
 ) -> Result<(), OperationError> {
+    // The plan has already waited for the dead hosts.
+    let site = cx.site.for_report();
     let reads = hosts.iter().map(async |host| {
-        let key = UntrustedKey::read(&cx.site, host).await.ok()??;
+        let key = UntrustedKey::read(&site, host).await.ok()??;
         UnconfirmedKey::new(host, &key).ok()
     });
     let first = join_all(reads).await.into_iter().flatten().next();
     first.map_or(Ok(()), |key| key.write_to_record(cx))
 }
 
-/// Scans the host key, and stores it if it is new and confirmed.
-async fn confirm(cx: &RunContext, host: &str, consent: &KeyConsent) -> Result<(), OperationError> {
+async fn scan(cx: &RunContext, host: &str) -> Result<HostKey, OperationError> {
     let target = (cx.site.target)(host)?;
-    let scanned = kopsrun_connection::scan_host_key(&target, &cx.site.pool).await?;
+    Ok(kopsrun_connection::scan_host_key(&target, &cx.site.pool).await?)
+}
+
+/// Stores the scanned key if it is new and confirmed.
+async fn confirm(
+    cx: &RunContext,
+    host: &str,
+    scanned: &HostKey,
+    consent: &KeyConsent,
+) -> Result<(), OperationError> {
     if let KeyConsent::Fingerprint(confirmed) = consent
         && *confirmed != scanned.fingerprint
     {
@@ -255,7 +264,7 @@ async fn confirm(cx: &RunContext, host: &str, consent: &KeyConsent) -> Result<()
         .hint(COMPARE));
     }
 
-    let Some(key) = UntrustedKey::from_scan(&scanned) else {
+    let Some(key) = UntrustedKey::from_scan(scanned) else {
         return Ok(());
     };
     let key = UnconfirmedKey::new(host, &key)?;
@@ -275,8 +284,11 @@ async fn confirm(cx: &RunContext, host: &str, consent: &KeyConsent) -> Result<()
         "the operator"
     };
 
-    kopsrun_connection::replace_known_host(&target, &scanned)?;
-    let confirmed = format!("new host key {} confirmed by {by}", key.presented);
+    kopsrun_connection::replace_known_host(&(cx.site.target)(host)?, scanned)?;
+    let confirmed = format!(
+        "new host key {} confirmed by {by}, and stored in known_hosts",
+        key.presented
+    );
     let replaced = key
         .known
         .iter()
