@@ -255,7 +255,6 @@ fn disasters_are_shown_and_a_dead_node_is_replaced_in_the_browser() {
         .says(2, &["the API server on node3 isn't ready"]);
     cluster.until("the page marks that API server", || {
         one.get("/").contains("API server not ready")
-            || one.get("/nodes/node3").contains("Its machine answered")
     });
     a_dead_node_is_replaced(&one, |situation| {
         browse(&one, &tokens, situation).says(0, &[]);

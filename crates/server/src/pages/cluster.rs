@@ -209,4 +209,23 @@ mod tests {
             assert!(page.contains(text), "{text} is not in {page}");
         }
     }
+
+    #[test]
+    fn the_page_is_not_green_while_a_run_is_unfinished() {
+        let template = TEMPLATES.get_template("cluster.html").expect("a template");
+        let render = |waiting: Vec<Value>| {
+            let values = context! {
+                checked => "2026-01-01T00:00:00Z",
+                picture => Serde(topology::arrange_tiles(Vec::new(), None)),
+                history => history::draw_recent(&Default::default(), &[]),
+                backup => context! { taken => "2026-01-01T00:00:00Z" },
+                waiting => waiting,
+            };
+            template.render(values).expect("a page")
+        };
+
+        assert!(render(Vec::new()).contains("No problems found"));
+        let page = render(vec![context! { id => "4f2a", command => "patch" }]);
+        assert!(page.contains("Unfinished") && !page.contains("No problems found"));
+    }
 }

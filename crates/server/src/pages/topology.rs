@@ -6,7 +6,7 @@ use crate::cluster_cache::ClusterSnapshot;
 use kopsrun_cluster::{MemberHealth, ObservedMember};
 use kopsrun_facts::etcd::host_members::find_member_host;
 use kopsrun_operations::patch::PendingUpdates;
-use kopsrun_reports::cluster_status::{ClusterOverview, NodeLine};
+use kopsrun_reports::cluster_status::NodeLine;
 use kopsrun_reports::doctor::{LossOutlook, LossScope};
 use kopsrun_reports::finding::{FindingCheck, FindingSubject};
 use kopsrun_step_engine::cluster_site::ClusterSite;
@@ -153,33 +153,37 @@ pub(super) fn list_tiles(site: &ClusterSite, seen: Option<&ClusterSnapshot>) -> 
     }
 
     if let Some(seen) = seen {
+        // Without a quorum all members are unhealthy. A host that can't be read must stand out, so
+        // it gets its state first.
+        add_host_faults(seen, &mut tiles);
         add_members(site, seen, &node_hosts, &mut tiles);
-        for (host, _) in &seen.certificates.unread {
-            if let Some(tile) = find_tile(&mut tiles, host) {
-                tile.add_state(StatusTone::Bad, "can't be read");
-            }
-        }
-        add_doubts(&seen.overview, &mut tiles);
     }
     tiles.sort_by(|a, b| a.name.cmp(&b.name));
     tiles
 }
 
-/// Marks the nodes that Kubernetes may call Ready, although the last check has seen a fault.
-fn add_doubts(overview: &ClusterOverview, tiles: &mut [MachineTile]) {
-    let mut doubts = BTreeMap::new();
-    for (host, _) in &overview.unread_workers {
-        doubts.insert(host, "not read over SSH");
+/// Marks the hosts on which the last check has seen a fault, although Kubernetes may call them Ready.
+fn add_host_faults(seen: &ClusterSnapshot, tiles: &mut [MachineTile]) {
+    let mut unread = BTreeMap::new();
+    for (host, _) in &seen.overview.unread_workers {
+        unread.insert(host, (StatusTone::Warn, "not read over SSH"));
     }
-    for finding in &overview.findings {
-        if let (FindingCheck::Api, FindingSubject::Host(host)) = (finding.check, &finding.subject) {
-            doubts.insert(host, "API server not ready");
+    for (host, _) in &seen.certificates.unread {
+        unread.insert(host, (StatusTone::Bad, "can't be read"));
+    }
+    for tile in tiles.iter_mut() {
+        if let Some(&(tone, state)) = tile.host.as_ref().and_then(|host| unread.get(host)) {
+            tile.add_state(tone, state);
         }
     }
 
-    for tile in tiles {
-        if let Some(state) = tile.host.as_ref().and_then(|host| doubts.get(host)) {
-            tile.add_state(StatusTone::Warn, state);
+    for finding in &seen.overview.findings {
+        if let (FindingCheck::Api, FindingSubject::Host(host)) = (finding.check, &finding.subject)
+            && let Some(tile) = find_tile(tiles, host)
+        {
+            // A kubelet that uses this API server stops reporting too. The tile names the cause.
+            tile.tone = tile.tone.min(StatusTone::Warn);
+            tile.state = "API server not ready";
         }
     }
 }
@@ -211,13 +215,12 @@ fn add_members(
         };
 
         // A host that only runs etcd is as healthy as its member.
-        if badge.tone == StatusTone::Good && host.is_some_and(|host| !node_hosts.contains(&host)) {
+        let is_only_etcd = host.is_some_and(|host| !node_hosts.contains(&host));
+        if is_only_etcd && badge.tone == StatusTone::Good && tile.tone == StatusTone::Unknown {
             tile.tone = StatusTone::Good;
             tile.state = "healthy";
         }
-        // Without a quorum all members are unhealthy. A host that can't be read must stand out.
-        let is_unread = tile.host.as_ref().is_some_and(|host| seen.is_unread(host));
-        if badge.tone == StatusTone::Bad && !is_unread {
+        if badge.tone == StatusTone::Bad {
             tile.add_state(StatusTone::Bad, "etcd is unhealthy");
         }
         tile.member = Some(badge);
@@ -379,6 +382,7 @@ fn select_zones(tiles: &[MachineTile]) -> BTreeSet<String> {
 mod tests {
     use super::*;
     use crate::cluster_cache::tests::{make_node, make_snapshot};
+    use kopsrun_reports::finding::{DoctorFinding, FindingSeverity};
     use kopsrun_step_engine::test_cluster::TestCluster;
 
     #[test]
@@ -407,6 +411,40 @@ mod tests {
         };
         assert_eq!(find_state("node4"), Some("Ready"));
         assert_eq!(find_state("node5"), Some("not a node"));
+    }
+
+    #[test]
+    fn a_tile_names_the_fault_that_the_check_has_seen_on_its_host() {
+        let cluster = TestCluster::new();
+        let mut nodes = ["node1", "node2", "node3", "node4"].map(make_node);
+        nodes[0].ready = "Unknown".to_owned();
+        let mut seen = make_snapshot(Some(nodes.into()));
+        seen.overview.findings.push(DoctorFinding {
+            subject: FindingSubject::Host("node1".to_owned()),
+            check: FindingCheck::Api,
+            severity: FindingSeverity::Bad,
+            message: String::new(),
+            advice: Vec::new(),
+        });
+        seen.certificates
+            .unread
+            .push(("node2".to_owned(), String::new()));
+        seen.overview
+            .unread_workers
+            .push(("node4".to_owned(), String::new()));
+
+        let tiles = list_tiles(&cluster.cx.site, Some(&seen));
+
+        let states: Vec<_> = tiles.iter().map(|tile| (tile.tone, tile.state)).collect();
+        assert_eq!(
+            states[..4],
+            [
+                (StatusTone::Bad, "API server not ready"),
+                (StatusTone::Bad, "can't be read"),
+                (StatusTone::Good, "Ready"),
+                (StatusTone::Warn, "not read over SSH"),
+            ]
+        );
     }
 
     #[test]
