@@ -111,10 +111,11 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
         // The drill's "done" must not be the last line of a backup that has failed.
         if drilled == 0 && created == ExitKind::Failed.code() {
             let why = "the backup set passed its drill, but the backup is incomplete: see above";
-            let kept = args.job.keep.map(|_| "no old backup set was removed");
-            return Err(kept
-                .into_iter()
-                .fold(CliFailure::new(ExitKind::Failed, why), CliFailure::hint));
+            let mut failure = CliFailure::new(ExitKind::Failed, why);
+            if args.job.keep.is_some() {
+                failure = failure.hint("no old backup set was removed");
+            }
+            return Err(failure);
         }
     }
 
