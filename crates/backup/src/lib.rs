@@ -7,6 +7,7 @@
 //!     taken: time.parse().expect("a time"),
 //!     verified: true,
 //!     complete: true,
+//!     partial: false,
 //!     ours: true,
 //! });
 //! let policy = RetentionPolicy { last: 1, ..RetentionPolicy::default() };

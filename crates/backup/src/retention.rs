@@ -84,6 +84,8 @@ pub struct PruneCandidate {
     pub verified: bool,
     /// True if the set also has the control plane's files and keys.
     pub complete: bool,
+    /// True if the files of a node are missing from the set, because it couldn't be read.
+    pub partial: bool,
     /// True if the set belongs to the cluster whose sets are being pruned.
     pub ours: bool,
 }
@@ -123,7 +125,9 @@ pub fn plan(sets: &[PruneCandidate], policy: &RetentionPolicy) -> Vec<RetentionD
     let mut newest: Vec<usize> = (0..sets.len()).filter(|&i| sets[i].ours).collect();
     newest.sort_by_key(|&i| std::cmp::Reverse(sets[i].taken));
     let mut keep = |index: usize, why| {
-        if let RetentionDecision::Keep(reasons) = &mut decisions[index] {
+        if let RetentionDecision::Keep(reasons) = &mut decisions[index]
+            && !reasons.contains(&why)
+        {
             reasons.push(why);
         }
     };
@@ -160,10 +164,14 @@ pub fn plan(sets: &[PruneCandidate], policy: &RetentionPolicy) -> Vec<RetentionD
     }
 
     // A snapshot alone can't rebuild a cluster, so it never displaces the newest complete set.
-    let complete = verified.iter().position(|&index| sets[index].complete);
-    if let Some(at) = complete.filter(|at| (1..=*at).contains(&policy.verified)) {
-        keep(verified[at], VERIFIED);
-        keep(verified[at], "complete");
+    // Nor does a partial set displace the newest one with the files of all nodes.
+    for allows_partial in [true, false] {
+        let is_wanted = |set: &PruneCandidate| set.complete && (allows_partial || !set.partial);
+        let newest = verified.iter().position(|&index| is_wanted(&sets[index]));
+        if let Some(at) = newest.filter(|at| (1..=*at).contains(&policy.verified)) {
+            keep(verified[at], VERIFIED);
+            keep(verified[at], "complete");
+        }
     }
 
     if verified.len() < policy.verified {
@@ -201,6 +209,7 @@ mod tests {
             taken: taken.parse().expect("a time"),
             verified,
             complete: true,
+            partial: false,
             ours: true,
         }
     }
@@ -260,12 +269,22 @@ mod tests {
         assert_eq!(left(&sets, &policy), [sets[1].clone(), sets[3].clone()]);
     }
 
+    #[test]
+    fn newest_set_with_all_nodes_outlives_newer_partial_sets() {
+        let mut sets = [1, 2, 3, 4].map(|day| set(&format!("2026-11-0{day}T10:00:00Z"), true));
+        sets[2].partial = true;
+        sets[3].partial = true;
+        let policy = "last=1".parse().expect("a policy");
+        assert_eq!(left(&sets, &policy), [sets[1].clone(), sets[3].clone()]);
+    }
+
     fn candidates() -> impl Strategy<Value = Vec<PruneCandidate>> {
         let fields = (0i64..200 * 86_400, any::<bool>(), prop::bool::weighted(0.8));
         let candidate = fields.prop_map(|(seconds, verified, ours)| PruneCandidate {
             taken: Timestamp::from_second(1_790_000_000 + seconds).expect("a time"),
             verified,
             complete: true,
+            partial: false,
             ours,
         });
         prop::collection::vec(candidate, 0..60)

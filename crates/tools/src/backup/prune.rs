@@ -129,6 +129,7 @@ fn decide(
             taken: set.manifest.taken,
             verified: set.read_verification().is_some(),
             complete: set.manifest.is_complete(),
+            partial: set.manifest.partial(),
             ours: whose.is_ok(),
         });
         foreign.extend(whose.err().map(|why| (set.manifest.set.clone(), why)));
