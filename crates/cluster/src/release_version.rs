@@ -34,7 +34,7 @@ impl ReleaseVersion {
         }
 
         let parts = text.strip_prefix('v').unwrap_or(text).split('.');
-        let numbers = parts.map(|part| part.parse().ok());
+        let numbers = parts.map(|part| part.parse::<u16>().ok().map(u32::from));
         let numbers: Vec<u32> = numbers.collect::<Option<_>>()?;
         matches!(numbers.len(), 2 | 3).then_some(numbers)
     }
