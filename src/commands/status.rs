@@ -10,6 +10,7 @@ use crate::cli::values::parse_interval;
 use crate::cluster::common_cause::shorten_list;
 use crate::cluster::kube::NodeTaint;
 use crate::facts::etcd::status::EtcdStatus;
+use crate::journal;
 use crate::output::color::LineTone;
 use crate::output::report::{ReportText, TextSpan};
 use crate::output::table::TextTable;
@@ -17,7 +18,7 @@ use crate::reports::cluster_status::{
     self, BackupOverview, ClusterOverview, ExpiringCertificate, KubernetesOverview, NodeLine,
 };
 use crate::step_engine::cluster_site::ClusterSite;
-use crate::step_engine::hint::{HintCompleter, OperatorHint, list_texts, suggest_command};
+use crate::step_engine::hint::{OperatorHint, list_texts, suggest_command};
 use crate::step_engine::wording::{count_of, format_duration};
 use clap::Args;
 use jiff::{SignedDuration, Timestamp};
@@ -84,7 +85,7 @@ pub(super) fn run(args: &ClusterStatusArgs, context: &CommandContext) -> Result<
                     &routes,
                     args.all,
                     Timestamp::now(),
-                    &site.hint_completer,
+                    &site,
                 );
                 context.print_report(&report)?;
             }
@@ -124,14 +125,7 @@ async fn watch(
         let (overview, routes) = read_overview(site, context).await?;
         let mut report = ReportText::default();
         let now = Timestamp::now();
-        draw(
-            &mut report,
-            &overview,
-            &routes,
-            all,
-            now,
-            &site.hint_completer,
-        );
+        draw(&mut report, &overview, &routes, all, now, site);
         let time = format!("{} UTC (press Ctrl-C to stop)", now.strftime("%T"));
         report.field("updated", LineTone::Dim, &time);
 
@@ -149,8 +143,9 @@ fn draw(
     routes: &[String],
     all: bool,
     now: Timestamp,
-    completer: &HintCompleter,
+    site: &ClusterSite,
 ) {
+    let completer = &site.hint_completer;
     match &overview.kubernetes {
         Some(kubernetes) => draw_nodes(report, kubernetes, all),
         None => report.field("Kubernetes", LineTone::Dim, "unknown"),
@@ -205,6 +200,10 @@ fn draw(
     let etcd = overview.etcd.as_ref();
     if let Some(holder) = etcd.and_then(|etcd| etcd.lock.as_ref()) {
         report.field("locked", LineTone::ATTENTION, &format!("by {holder}"));
+        if journal::is_dead(&site.runs, &holder.run) {
+            let text = "that process has ended; the next run on this controller takes the lock";
+            report.field("", LineTone::Dim, text);
+        }
     } else if etcd.is_some_and(|etcd| etcd.is_lock_unknown) {
         let text = "unknown: the cluster lock can't be read";
         report.field("locked", LineTone::ATTENTION, text);
