@@ -8,6 +8,7 @@
 use jiff::Timestamp;
 use kopsrun_cluster::kube::{Lease, is_unreachable};
 use kopsrun_facts::connections::RunConnections;
+use kopsrun_facts::node::internal_addresses;
 use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::shown_plan::{WAIT_FOR_LEASE, WAIT_FOR_UNREACHABLE};
 use kopsrun_step_engine::step::StepDefinition;
@@ -64,12 +65,17 @@ impl AwaitedNode {
         Ok(node.as_ref().is_none_or(is_unreachable))
     }
 
-    fn describe_living_kubelet(&self) -> OperationError {
-        OperationError::new(format!(
-            "the kubelet of {} still reports to the cluster, but not from the machine at its address",
-            self.name
+    /// Helps to find the old machine. A kubelet with `--node-ip` reports that address even after
+    /// the machine has moved, so the text doesn't claim that the machine is there.
+    async fn locate_old_machine(&self) -> Result<String, OperationError> {
+        let node = self.cx.kube().await?.node(&self.name).await?;
+        let address = node
+            .as_ref()
+            .and_then(|node| internal_addresses(node).use_for_display().next());
+        Ok(format!(
+            "the old machine is still running, and its kubelet reports {}: power it off",
+            address.unwrap_or("no address")
         ))
-        .hint("the old machine is running at another address: power it off first")
     }
 }
 
@@ -93,12 +99,17 @@ async fn wait_for_lease(node: &AwaitedNode) -> Result<String, OperationError> {
     let mut wait = node.cx.wait().begin("the old kubelet's Lease to end");
     let mut last_seen = None;
     let mut since = Instant::now();
+    // Empty until a renewal shows that the old kubelet is alive.
+    let mut old_machine = String::new();
 
     while !node.is_unreachable().await? {
         // While no API server answers, a living kubelet can't renew either. So the count begins again.
         let lease = kube.lease("kube-node-lease", &node.name).await;
         let lease = lease.unwrap_or_default();
         if lease != last_seen {
+            if lease.is_some() && last_seen.is_some() {
+                old_machine = node.locate_old_machine().await?;
+            }
             last_seen = lease;
             since = Instant::now();
         }
@@ -109,9 +120,13 @@ async fn wait_for_lease(node: &AwaitedNode) -> Result<String, OperationError> {
         }
 
         if wait.duration() > NOT_READY_LIMIT {
-            return Err(node.describe_living_kubelet());
+            let why = format!(
+                "the kubelet of {} still reports to the cluster, but not from the machine that the inventory leads to",
+                node.name
+            );
+            return Err(OperationError::new(why).hint(node.locate_old_machine().await?));
         }
-        wait.pause(PAUSE, "").await?;
+        wait.pause(PAUSE, &old_machine).await?;
     }
     Ok("the old kubelet no longer reports".to_owned())
 }
