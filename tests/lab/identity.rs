@@ -1,6 +1,6 @@
 //! Backups belong to the cluster that lives, whatever its inventory is called. Needs root and the lab.
 
-use crate::machines::TestLab;
+use crate::machines::{TestLab, signal};
 use serde_json::Value;
 
 fn proven_set(lab: &TestLab, inventory: &str) -> Value {
@@ -52,10 +52,7 @@ fn one_run_at_a_time_through_any_inventory(lab: &TestLab) -> String {
         .expect("a name")
         .to_string_lossy()
         .into_owned();
-    let stop = std::process::Command::new("kill")
-        .args(["-STOP", &first.id().to_string()])
-        .status();
-    assert!(stop.expect("kill").success());
+    signal(&first, "STOP");
     let second = lab.bare(&["recover", "--from", "node1", "--yes", "-i", "other.yml"]);
     let restore = lab.bare(&["restore", "certs", "node1", "--yes", "-i", "other.yml"]);
     first.kill().expect("SIGKILL");

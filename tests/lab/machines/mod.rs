@@ -649,6 +649,11 @@ pub fn mode(path: &Path) -> u32 {
     fs::metadata(path).expect("it is there").mode() & 0o7777
 }
 
+/// Sends the signal with this name, such as `STOP`.
+pub fn signal(child: &Child, name: &str) {
+    finish(Command::new("kill").args([format!("-{name}"), child.id().to_string()])).says(0, &[]);
+}
+
 pub fn finish(command: &mut Command) -> FinishedCommand {
     let began = Instant::now();
     let output = command.stdin(Stdio::null()).output().expect("it starts");

@@ -1,16 +1,8 @@
 //! Two runs on one cluster at the same time.
 
 use super::cluster::MemberCluster;
-use crate::machines::finish;
-use std::process::{Child, Command};
+use crate::machines::{finish, signal};
 use std::time::{Duration, Instant};
-
-fn signal(child: &Child, name: &str) {
-    let sent = Command::new("kill")
-        .args([&format!("-{name}"), &child.id().to_string()])
-        .status();
-    assert!(sent.expect("kill runs").success(), "{name} was sent");
-}
 
 /// k0sctl takes no lock in `apply`; that of Talos protects the look before an upgrade alone. Here the second run is refused, and told
 /// who holds the lock.
@@ -45,4 +37,27 @@ fn k0sctl_and_talos_let_a_second_run_in() {
     let reported = String::from_utf8_lossy(&ended.stdout);
     assert!(ended.status.success(), "the first goes on: {reported}");
     cluster.is_whole(["node1", "node2", "node3"], "after both");
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn status_says_that_the_holder_of_the_lock_has_ended() {
+    let cluster = MemberCluster::start("stale-lock", "35");
+    let lab = &cluster.lab;
+    cluster.lose("node3");
+    assert!(lab.kill_at(
+        &["replace-node", "node3", "--yes"],
+        ("step_started", "prepare", 0)
+    ));
+
+    lab.kopsrun(&["status"])
+        .says(2, &["locked", "that process has ended"]);
+
+    lab.succeed(&["resume", "--yes"]);
+    let status = lab.kopsrun(&["status"]).text();
+    assert!(
+        !status.contains("locked") && !status.contains("unfinished"),
+        "{status}"
+    );
+    cluster.is_whole(["node1", "node2", "node3"], "after the resume");
 }

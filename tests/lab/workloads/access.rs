@@ -2,9 +2,8 @@
 
 use super::run;
 use crate::machines::kubernetes::KubeCluster;
-use crate::machines::{TestLab, finish};
+use crate::machines::{TestLab, finish, signal};
 use std::io::{BufRead, BufReader};
-use std::process::Command;
 
 /// The pod is a stand-in: no package registry has Headlamp. The Service is that of its manifest, with a second port.
 const HEADLAMP: &str = "
@@ -37,7 +36,7 @@ fn fetch_through(lab: &TestLab, line: &str) -> (String, String) {
 
     let page = finish(lab.inside("curl").args(["-sS", "http://127.0.0.1:8123/"]));
     // After SIGKILL the dashboard's account would stay for an hour.
-    finish(Command::new("kill").arg(tunnel.id().to_string())).says(0, &[]);
+    signal(&tunnel, "TERM");
     tunnel.wait().expect("it ends");
     (first, page.text().trim().to_owned())
 }
