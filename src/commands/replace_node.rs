@@ -21,7 +21,7 @@ Examples:
 Works for worker nodes, control-plane nodes and etcd members whose machine has
 failed or was replaced.
 
-The old etcd member is removed by its id, and the machine is prepared. It joins
+The machine is prepared, then the old etcd member is removed. The new one joins
 as a learner and is promoted when it has caught up. The node rejoins with its
 previous labels and taints. Certificates come from the newest backup
 (`kopsrun backup create`), or new ones are signed.";
