@@ -39,9 +39,16 @@ impl UntrustedKey {
         if !is_key_rejected(site, host).await {
             return Ok(None);
         }
-        let scanned = kopsrun_connection::scan_host_key(&(site.target)(host)?, &site.pool).await?;
-        Ok(Self::from_scan(&scanned))
+        Ok(Self::from_scan(&scan(site, host).await?))
     }
+}
+
+/// Returns the key that the host presents, whether or not `known_hosts` accepts it.
+///
+/// # Errors
+/// The host's connection settings are invalid, or it doesn't answer.
+pub async fn scan(site: &ClusterSite, host: &str) -> Result<HostKey, OperationError> {
+    Ok(kopsrun_connection::scan_host_key(&(site.target)(host)?, &site.pool).await?)
 }
 
 /// Connects to the host, and returns true if that fails because of its key.

@@ -4,7 +4,7 @@
 use futures::future::join_all;
 use kopsrun_connection::HostKey;
 use kopsrun_facts::addresses;
-use kopsrun_facts::host_key::{UntrustedKey, is_key_rejected};
+use kopsrun_facts::host_key::{UntrustedKey, is_key_rejected, scan};
 use kopsrun_journal::{EventSink, MessageLevel, PlannedStep, RunEvent};
 use kopsrun_state::{ClusterState, PlanResult};
 use kopsrun_step_engine::hint::suggest_options;
@@ -142,7 +142,7 @@ pub async fn prepare(
     // Pin the key: neither a known key nor a lax policy may admit another machine, now or on a
     // reconnect.
     if let KeyConsent::Fingerprint(fingerprint) = consent {
-        confirm(cx, host, &scan(cx, host).await?, consent).await?;
+        confirm(cx, host, &scan(&cx.site, host).await?, consent).await?;
         let target = (cx.site.target)(host)?;
         cx.site.pool.pin_host_key(&target, fingerprint).await;
     }
@@ -150,7 +150,7 @@ pub async fn prepare(
     // A plan asks no question. It shows the key, which `decide` reads.
     let is_only_shown = cx.mode.plan_only && matches!(consent, KeyConsent::None);
     if is_key_rejected(&cx.site, host).await && !is_only_shown {
-        confirm(cx, host, &scan(cx, host).await?, consent).await?;
+        confirm(cx, host, &scan(&cx.site, host).await?, consent).await?;
     }
     addresses::observe(&cx.site, Some(host)).await;
     Ok(())
@@ -198,7 +198,9 @@ pub async fn store_confirmed_keys(
             listed.insert(host, key);
         }
     }
-    let scans = listed.keys().map(async |host| scan(cx, host).await.ok());
+    let scans = listed
+        .keys()
+        .map(async |host| scan(&cx.site, host).await.ok());
     let presented = join_all(scans).await;
 
     // A fingerprint confirms one machine, also if cloned machines share the key.
@@ -239,11 +241,6 @@ pub async fn record_unconfirmed_key(
     });
     let first = join_all(reads).await.into_iter().flatten().next();
     first.map_or(Ok(()), |key| key.write_to_record(cx))
-}
-
-async fn scan(cx: &RunContext, host: &str) -> Result<HostKey, OperationError> {
-    let target = (cx.site.target)(host)?;
-    Ok(kopsrun_connection::scan_host_key(&target, &cx.site.pool).await?)
 }
 
 /// Stores the scanned key if it is new and confirmed.
