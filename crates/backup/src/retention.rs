@@ -125,9 +125,7 @@ pub fn plan(sets: &[PruneCandidate], policy: &RetentionPolicy) -> Vec<RetentionD
     let mut newest: Vec<usize> = (0..sets.len()).filter(|&i| sets[i].ours).collect();
     newest.sort_by_key(|&i| std::cmp::Reverse(sets[i].taken));
     let mut keep = |index: usize, why| {
-        if let RetentionDecision::Keep(reasons) = &mut decisions[index]
-            && !reasons.contains(&why)
-        {
+        if let RetentionDecision::Keep(reasons) = &mut decisions[index] {
             reasons.push(why);
         }
     };
@@ -165,10 +163,15 @@ pub fn plan(sets: &[PruneCandidate], policy: &RetentionPolicy) -> Vec<RetentionD
 
     // A snapshot alone can't rebuild a cluster, so it never displaces the newest complete set.
     // Nor does a partial set displace the newest one with the files of all nodes.
-    for allows_partial in [true, false] {
-        let is_wanted = |set: &PruneCandidate| set.complete && (allows_partial || !set.partial);
-        let newest = verified.iter().position(|&index| is_wanted(&sets[index]));
-        if let Some(at) = newest.filter(|at| (1..=*at).contains(&policy.verified)) {
+    let complete = verified.iter().position(|&index| sets[index].complete);
+    let with_all_nodes = verified
+        .iter()
+        .position(|&index| sets[index].complete && !sets[index].partial);
+    for at in BTreeSet::from([complete, with_all_nodes])
+        .into_iter()
+        .flatten()
+    {
+        if (1..=at).contains(&policy.verified) {
             keep(verified[at], VERIFIED);
             keep(verified[at], "complete");
         }
