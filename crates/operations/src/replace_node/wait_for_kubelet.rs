@@ -6,7 +6,7 @@
 //! is changed only after it, because the driver's baseline must not count the dead node as Ready.
 
 use jiff::Timestamp;
-use kopsrun_cluster::kube::{Lease, is_unreachable};
+use kopsrun_cluster::kube::{Lease, Node, is_unreachable};
 use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::node::internal_addresses;
 use kopsrun_step_engine::hint::suggest_command;
@@ -64,19 +64,16 @@ impl AwaitedNode {
         let node = self.cx.kube().await?.node(&self.name).await?;
         Ok(node.as_ref().is_none_or(is_unreachable))
     }
+}
 
-    /// Helps to find the old machine. A kubelet with `--node-ip` reports that address even after
-    /// the machine has moved, so the text doesn't claim that the machine is there.
-    async fn locate_old_machine(&self) -> Result<String, OperationError> {
-        let node = self.cx.kube().await?.node(&self.name).await?;
-        let address = node
-            .as_ref()
-            .and_then(|node| internal_addresses(node).use_for_display().next());
-        Ok(format!(
-            "the old machine is still running, and its kubelet reports {}: power it off",
-            address.unwrap_or("no address")
-        ))
-    }
+/// Helps to find the old machine. A kubelet with `--node-ip` reports that address even after the
+/// machine has moved, so the text doesn't claim that the machine is there.
+fn describe_old_machine(node: &Node) -> String {
+    let address = internal_addresses(node).use_for_display().next();
+    format!(
+        "the old machine is still running, and its kubelet reports {}: power it off",
+        address.unwrap_or("no address")
+    )
 }
 
 /// Returns true if the Lease has ended. `unchanged` is the time for which this run has seen it stay
@@ -102,13 +99,15 @@ async fn wait_for_lease(node: &AwaitedNode) -> Result<String, OperationError> {
     // Empty until a renewal shows that the old kubelet is alive.
     let mut old_machine = String::new();
 
-    while !node.is_unreachable().await? {
+    while let Some(old_node) = kube.node(&node.name).await?
+        && !is_unreachable(&old_node)
+    {
         // While no API server answers, a living kubelet can't renew either. So the count begins again.
         let lease = kube.lease("kube-node-lease", &node.name).await;
         let lease = lease.unwrap_or_default();
         if lease != last_seen {
             if lease.is_some() && last_seen.is_some() {
-                old_machine = node.locate_old_machine().await?;
+                old_machine = describe_old_machine(&old_node);
             }
             last_seen = lease;
             since = Instant::now();
@@ -124,7 +123,7 @@ async fn wait_for_lease(node: &AwaitedNode) -> Result<String, OperationError> {
                 "the kubelet of {} still reports to the cluster, but not from the machine that the inventory leads to",
                 node.name
             );
-            return Err(OperationError::new(why).hint(node.locate_old_machine().await?));
+            return Err(OperationError::new(why).hint(describe_old_machine(&old_node)));
         }
         wait.pause(PAUSE, &old_machine).await?;
     }
