@@ -28,8 +28,8 @@ use tasks::StepTasks;
 /// Log collectors show only complete lines. The line of a step that is still running is therefore
 /// ended after this many seconds.
 const OPEN_LINE_SECONDS: f64 = 5.0;
-/// A log has no live line. It gets a progress message once that has not changed for this many
-/// seconds.
+/// A log has no live line. It gets a progress message, or the name of a task, once that has not
+/// changed for this many seconds.
 const LONG_WAIT_SECONDS: f64 = 15.0;
 /// The message of a step is left out if it would have to be cut to fewer columns than this.
 const USEFUL_COLUMNS: usize = 24;
@@ -91,8 +91,7 @@ pub struct OperationRenderer<W: Write> {
     step: Option<RunningStep>,
     /// The current activity, for the live line.
     activity: String,
-    /// The time at which `activity` was reported as progress. `None` if it is not a progress
-    /// message, or if it is already in the log.
+    /// The time at which `activity` began. `None` if it is already in the log.
     progress_at: Option<Timestamp>,
     tasks: StepTasks,
     summary: OperationSummary,
@@ -208,7 +207,7 @@ impl<W: Write> OperationRenderer<W> {
             event => {
                 if let Some(activity) = self.tasks.follow(event) {
                     self.activity = activity;
-                    self.progress_at = None;
+                    self.progress_at = Some(now);
                 }
                 let style = self.style;
                 let lines = self.tasks.result_lines(event, style.verbosity, style.quiet);
