@@ -1,11 +1,12 @@
 //! The facts about pods, workloads and volumes.
 
 use super::{ClusterState, PlanChecks, PlanResult, StateReader};
-use kopsrun_cluster::kube::{DisruptionBudget, Pod, Redacted};
+use kopsrun_cluster::kube::{DisruptionBudget, Node, Pod, Redacted};
 use kopsrun_facts::admission::{self, AdmissionFault};
 use kopsrun_facts::data_copies::ApplicationData;
 use kopsrun_facts::kubeadm_add_ons::AddOnState;
 use kopsrun_facts::leaving_pods::{FragilePods, LeavingPods, PodSurroundings};
+use kopsrun_facts::node;
 use kopsrun_facts::pod_census::PodCensus;
 use kopsrun_facts::volumes::ClaimedVolumes;
 use kopsrun_facts::workloads::{pod_label, read_idle_templates};
@@ -81,8 +82,14 @@ impl ClusterState {
     }
 
     /// Returns the sums over the pods that leave these nodes in a drain. Unlike [`Self::pods_on`],
-    /// it can be used for thousands of nodes.
-    pub fn leaving_pods(&self, nodes: &[&str], selector: &str) -> PlanResult<&LeavingPods> {
+    /// it can be used for thousands of nodes. Those of them for which `returns_first` is true count
+    /// as uncordoned.
+    pub fn leaving_pods(
+        &self,
+        nodes: &[&str],
+        selector: &str,
+        returns_first: fn(&Node) -> bool,
+    ) -> PlanResult<&LeavingPods> {
         PlanChecks::default()
             .and(&self.nodes())
             .and(&self.budgets())
@@ -94,8 +101,14 @@ impl ClusterState {
         let selector = selector.to_owned();
         self.observe(&key, async move |reader| {
             let kube = reader.kube().await?;
+            let mut all = reader.state.nodes()?.to_vec();
+            for node in &mut all {
+                if returns_first(node) && names.iter().any(|name| name == node::name(node)) {
+                    node.spec.get_or_insert_default().unschedulable = None;
+                }
+            }
             let around = PodSurroundings {
-                nodes: reader.state.nodes()?,
+                nodes: &all,
                 budgets: reader.state.budgets()?,
                 volumes: reader.state.volumes()?,
             };

@@ -18,7 +18,8 @@ pub fn survey_pods(
 ) -> PlanResult<Vec<String>> {
     let names: Vec<_> = targets.iter().map(|target| target.name.as_str()).collect();
     let data = state.data_copies();
-    let leaving = state.leaving_pods(&names, &settings.selector)?;
+    // A node that an earlier run has left out of service is finished before the next drain.
+    let leaving = state.leaving_pods(&names, &settings.selector, maintenance_cordon::is_held)?;
 
     let losses = leaving.fragile.list_losses(settings.allowed_losses());
     PlanChecks::default()
