@@ -7,6 +7,8 @@ use kopsrun_facts::api_route::{self, NodeRoute, endpoint_change};
 use kopsrun_facts::control_plane;
 use kopsrun_facts::deprecated_apis::{self, DeprecatedApi};
 use kopsrun_facts::node::api;
+use kopsrun_facts::urls::host_and_port;
+use kopsrun_step_engine::cluster_site::ClusterSite;
 use std::collections::BTreeSet;
 
 impl ClusterState {
@@ -41,6 +43,16 @@ impl ClusterState {
             api_route::cluster_endpoint(reader.kube().await?).await
         })
         .map(Option::as_deref)
+    }
+
+    /// Returns the control-plane host whose API server all kube-proxy pods use, or `None` if they
+    /// use a load balancer or their own nodes.
+    pub fn proxy_api_host(&self, site: &ClusterSite) -> PlanResult<Option<String>> {
+        let server = self.observe(&["proxy_server"], async |reader| {
+            api_route::read_proxy_server(reader.kube().await?).await
+        })?;
+        let address = server.as_deref().and_then(host_and_port);
+        Ok(address.and_then(|(address, _)| api_route::find_control_plane_at(site, &address)))
     }
 }
 

@@ -42,6 +42,8 @@ exit 0"#;
 /// The time limit for a host to connect, and again for it to answer, if its route is only
 /// displayed.
 const HOST_LIMIT: Duration = Duration::from_secs(4);
+/// The name of kube-proxy's ConfigMap, and the key of its kubeconfig.
+pub const PROXY_KUBECONFIG: (&str, &str) = ("kube-proxy", "kubeconfig.conf");
 /// The number of workers that `status` queries in a big cluster.
 pub const SAMPLE_COUNT: usize = 3;
 
@@ -280,7 +282,7 @@ impl NodeRoute {
 }
 
 /// Returns the control-plane host that has `address`, if any.
-fn find_control_plane_at(site: &ClusterSite, address: &str) -> Option<String> {
+pub fn find_control_plane_at(site: &ClusterSite, address: &str) -> Option<String> {
     groups::control_plane_hosts(site)
         .into_iter()
         .find(|host| names_of(site, host).contains(address))
@@ -440,9 +442,26 @@ impl fmt::Display for VirtualIpHolders {
 /// Returns the URL to which the cluster sends new nodes. Returns `None` if there is none, or if
 /// each node has its own local load balancer.
 pub async fn cluster_endpoint(kube: &KubeClient) -> Result<Option<String>, OperationError> {
-    let map = kube.config_map("kube-public", "cluster-info").await?;
+    read_shared_server(kube, "kube-public", "cluster-info", "kubeconfig").await
+}
+
+/// Returns the URL at which the kube-proxy pods of all nodes reach the API. Returns `None` if there
+/// is no such ConfigMap, or if each pod uses its own node.
+pub async fn read_proxy_server(kube: &KubeClient) -> Result<Option<String>, OperationError> {
+    let (name, key) = PROXY_KUBECONFIG;
+    read_shared_server(kube, "kube-system", name, key).await
+}
+
+/// Returns the server of the kubeconfig in a ConfigMap, or `None` if it has none or a local one.
+async fn read_shared_server(
+    kube: &KubeClient,
+    namespace: &str,
+    name: &str,
+    key: &str,
+) -> Result<Option<String>, OperationError> {
+    let map = kube.config_map(namespace, name).await?;
     let text = map
-        .and_then(|map| map.data?.remove("kubeconfig"))
+        .and_then(|map| map.data?.remove(key))
         .unwrap_or_default();
     let url = node::kubeconfig::value(&text, "server");
     Ok(url.filter(|url| host_and_port(url).is_some_and(|(host, _)| !is_loopback(&host))))

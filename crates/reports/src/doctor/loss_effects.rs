@@ -19,6 +19,8 @@ pub(super) struct ServerLayout<'a> {
     /// Those of them whose API server is ready, or is only slow to say so.
     serving: Vec<String>,
     routes: Vec<NodeRoute>,
+    /// The host whose API server all kube-proxy pods use, if there is one.
+    proxy_api_host: Option<String>,
 }
 
 /// The effects of a loss on etcd and on the API.
@@ -33,6 +35,7 @@ impl<'a> ServerLayout<'a> {
     pub(super) fn from_state(site: &'a ClusterSite, state: &'a ClusterState) -> PlanResult<Self> {
         let control_plane_hosts = groups::control_plane_hosts(site);
         let routes = list_routes(&groups::control_planes_and_workers(site), state);
+        let proxy_api_host = state.proxy_api_host(site).attempt();
         let serving = collect_all(control_plane_hosts.iter().map(|host| {
             let unreachable = state.host(host).why_unreachable();
             let may_serve = match state.host(host).api_server_readiness()? {
@@ -46,6 +49,7 @@ impl<'a> ServerLayout<'a> {
             etcd: state.etcd()?,
             serving: serving.into_iter().flatten().collect(),
             routes: routes?,
+            proxy_api_host: proxy_api_host?.unwrap_or_default(),
             control_plane_hosts,
         })
     }
@@ -112,6 +116,11 @@ impl<'a> ServerLayout<'a> {
                 "the API is out of reach for {}",
                 count_of(count, "other node")
             ));
+        }
+
+        let proxy_api_host = self.proxy_api_host.as_deref();
+        if proxy_api_host.is_some_and(|host| hosts.contains(&host)) {
+            effects.push("kube-proxy loses the API, so no Service follows its pods".to_owned());
         }
         effects
     }

@@ -7,7 +7,7 @@ use kopsrun_facts::api_route::{NodeRoute, VirtualIpHolders};
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::groups;
-use kopsrun_step_engine::hint::suggest_command;
+use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
 use kopsrun_steps::update_apiservers;
 
 pub(super) struct RouteSurvey {
@@ -47,6 +47,7 @@ impl ClusterCheckup<'_> {
                     .advise("set it up as on the other control-plane nodes, or start it: systemctl enable --now keepalived")
             }));
         }
+        findings.extend(check_proxy_route(self.site, &survey.routes, self.state)?);
         Ok(findings)
     }
 
@@ -125,6 +126,33 @@ impl ClusterCheckup<'_> {
     }
 }
 
+/// Returns a finding if kube-proxy uses one of several API servers, although the nodes have local
+/// load balancers.
+fn check_proxy_route(
+    site: &ClusterSite,
+    routes: &[NodeRoute],
+    state: &ClusterState,
+) -> PlanResult<Option<DoctorFinding>> {
+    let balanced = routes.iter().find(|route| route.has_balancer);
+    let Some((_, port)) = balanced.and_then(|route| route.kubelet.as_ref()) else {
+        return Ok(None);
+    };
+    // An API that can't be read has a finding of its own.
+    let Ok(Some(host)) = state.proxy_api_host(site).attempt()? else {
+        return Ok(None);
+    };
+
+    Ok((groups::control_plane_hosts(site).len() > 1).then(|| {
+        let message = "kube-proxy on all nodes uses only this API server, so all Services depend on it";
+        FindingCheck::Route.on_host(&host, Bad, message).advise(
+            OperatorHint::from(format!(
+                "set `server: https://127.0.0.1:{port}`: kubectl -n kube-system edit configmap kube-proxy"
+            ))
+            .followed_by("then: kubectl -n kube-system rollout restart daemonset kube-proxy"),
+        )
+    }))
+}
+
 /// Returns a finding if the host's API server has an outdated list of the etcd members for events.
 fn check_events_list(
     site: &ClusterSite,
@@ -149,6 +177,24 @@ mod tests {
     use kopsrun_state::PlantedState;
     use kopsrun_step_engine::test_cluster::view_of;
     use serde_json::json;
+
+    #[test]
+    fn a_kube_proxy_that_bypasses_the_local_balancers_is_reported() {
+        let cluster = PlantedState::load_cluster("units-healthy");
+        let site = &cluster.cx.site;
+        let mut planted = PlantedState::new(&cluster.cx);
+        let mut check = |server: Option<&str>| {
+            planted.plant_json(&["proxy_server"], json!(server));
+            planted.result(|state| {
+                let survey = RouteSurvey::from_state(site, state)?;
+                check_proxy_route(site, &survey.routes, state)
+            })
+        };
+
+        assert!(check(Some("https://10.99.0.11:6443")).is_some());
+        assert!(check(Some("https://10.99.0.251:6443")).is_none());
+        assert!(check(None).is_none());
+    }
 
     #[test]
     fn a_list_for_events_that_lacks_a_member_is_reported() {
