@@ -8,6 +8,7 @@ use crate::cli::node_args::{ReadyTimeoutArg, SafetyArgs};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::plan_args::PlanArgs;
 use crate::cli::skip_check::{NODE_CHECKS, SafetyCheck, SkippedChecks, offer_checks};
+use crate::cli::values::parse_version;
 use crate::operations::replace_node::ReplaceOptions;
 use clap::Args;
 
@@ -37,6 +38,11 @@ pub(crate) struct ReplaceNode {
     /// Replace the node with this other inventory host
     #[arg(long, value_name = "NODE")]
     with: Option<String>,
+    /// Kubernetes version of the new node (default: that of the old one)
+    ///
+    /// 1.35.2, or 1.35 for the release of the API servers. The control plane must have it first.
+    #[arg(long, value_name = "VERSION", value_parser = parse_version)]
+    to: Option<String>,
     #[command(flatten)]
     planning: PlanArgs,
     /// Rebuild a healthy node on the same machine
@@ -83,6 +89,7 @@ pub(super) fn run(args: &ReplaceNode, context: &CommandContext) -> Result<u8, Cl
     let options = ReplaceOptions {
         node: args.node.clone(),
         with: args.with.clone(),
+        to: args.to.clone(),
         in_place: args.in_place,
         discard_data: args.discard_data,
         accept_new_host_key: args

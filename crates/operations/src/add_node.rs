@@ -271,6 +271,7 @@ impl AddOptions {
             let request = JoinRequest {
                 hosts: &self.nodes,
                 replaces: before.as_ref(),
+                version: None,
                 patience: self.ready_timeout,
                 is_unconfirmed,
             };

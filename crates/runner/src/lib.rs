@@ -47,6 +47,7 @@ mod meta;
 mod module_call;
 mod omitted;
 mod pipelining;
+mod play_variables;
 mod prepare;
 pub mod profile;
 mod program_actions;
@@ -65,6 +66,7 @@ mod task_variables;
 mod transport;
 
 pub use list::{PlayListing, PlaybookListing, TaskListing, lint, list};
+pub use play_variables::PlayVariables;
 pub use prepare::check;
 pub use program_actions::{ActionCall, ProgramActions};
 pub use request::{

@@ -4,7 +4,7 @@ use crate::cluster_site::ClusterSite;
 use crate::playbook_path::{self, StepFile};
 use crate::{OperationError, RunContext};
 use indexmap::IndexMap;
-use kopsrun_journal::{EventSink, RecordedRun, RunEvent, TaskStatus};
+use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, ResultDetail, RunEvent, TaskStatus};
 use kopsrun_language::lint::LintLevel;
 use kopsrun_language::value::Value;
 use kopsrun_runner::{PlayError, PlaySource, PlaybookRequest};
@@ -246,26 +246,29 @@ pub async fn play(
     what: &str,
     unreached: UnreachedDelegate,
 ) -> Result<(), OperationError> {
-    let watch = Arc::new(FailureWatch {
-        run: Arc::clone(run),
-        failed: Mutex::default(),
-        unreached_delegate: OnceLock::new(),
-        span: tracing::debug_span!("play", host, what),
-    });
-    let sink: Arc<dyn EventSink> = Arc::clone(&watch) as Arc<dyn EventSink>;
-    let summary = kopsrun_runner::run(request, Arc::clone(&site.connect), sink)
-        .await
-        .map_err(|error| describe_faults(&error))?;
+    let watch = Arc::new(FailureWatch::new(run, host, what));
+    let played = watch.play(site, request, host, what).await;
+    match watch.unreached_delegate.get() {
+        Some(why) if unreached == UnreachedDelegate::Fails => {
+            Err(OperationError::new(format!("{what}: {why}")))
+        }
+        _ => played,
+    }
+}
 
-    if unreached == UnreachedDelegate::Fails
-        && let Some(why) = watch.unreached_delegate.get()
-    {
-        return Err(OperationError::new(format!("{what}: {why}")));
-    }
-    match summary.exit_code {
-        0 => Ok(()),
-        _ => Err(watch.failure(host, what)),
-    }
+/// Works like [`play`], for an installer's playbook. Its `debug` messages and the warnings about
+/// its files are meant for its authors, so they are shown only with `-v`.
+pub async fn play_installer(
+    cx: &RunContext,
+    request: &PlaybookRequest,
+    host: &str,
+    what: &str,
+) -> Result<(), OperationError> {
+    let watch = Arc::new(FailureWatch {
+        is_terse: true,
+        ..FailureWatch::new(&cx.run, host, what)
+    });
+    watch.play(&cx.site, request, host, what).await
 }
 
 /// Checks that a playbook loads, without connecting to a host.
@@ -291,9 +294,38 @@ struct FailureWatch {
     failed: Mutex<BTreeSet<(String, String, String)>>,
     unreached_delegate: OnceLock<String>,
     span: tracing::Span,
+    /// True if `debug` messages and warnings are passed on as details.
+    is_terse: bool,
 }
 
 impl FailureWatch {
+    fn new(run: &Arc<RecordedRun>, host: &str, what: &str) -> Self {
+        Self {
+            run: Arc::clone(run),
+            failed: Mutex::default(),
+            unreached_delegate: OnceLock::new(),
+            span: tracing::debug_span!("play", host, what),
+            is_terse: false,
+        }
+    }
+
+    async fn play(
+        self: &Arc<Self>,
+        site: &ClusterSite,
+        request: &PlaybookRequest,
+        host: &str,
+        what: &str,
+    ) -> Result<(), OperationError> {
+        let sink = Arc::clone(self) as Arc<dyn EventSink>;
+        let summary = kopsrun_runner::run(request, Arc::clone(&site.connect), sink)
+            .await
+            .map_err(|error| describe_faults(&error))?;
+        match summary.exit_code {
+            0 => Ok(()),
+            _ => Err(self.failure(host, what)),
+        }
+    }
+
     /// Returns a failure that names the failed tasks, and the hosts of `limit` that failed.
     fn failure(&self, limit: &str, what: &str) -> OperationError {
         let failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
@@ -355,8 +387,19 @@ impl FailureWatch {
 }
 
 impl EventSink for FailureWatch {
-    fn emit(&self, event: RunEvent) {
+    fn emit(&self, mut event: RunEvent) {
         self.notice(&event);
+        match &mut event {
+            _ if !self.is_terse => {}
+            RunEvent::HostResult { detail, .. } if *detail == ResultDetail::Always => {
+                *detail = ResultDetail::Normal;
+            }
+            RunEvent::Note { level, .. } if *level == MessageLevel::Warning => {
+                *level = MessageLevel::Debug;
+            }
+            _ => {}
+        }
+
         // The end of a play is not the end of the run, so its recap would only confuse.
         if !matches!(event, RunEvent::Stats { .. }) {
             self.run.emit(event);

@@ -209,6 +209,41 @@ define_variables! {
     LOADBALANCER_APISERVER_LOCALHOST: bool = "loadbalancer_apiserver_localhost";
 }
 
+// Variables that say what a checkout of kubespray will do. They are read with its defaults.
+define_variables! {
+    CALICO_VERSION: String = "calico_version";
+    CERT_MANAGER_ENABLED: bool = "cert_manager_enabled";
+    CERT_MANAGER_VERSION: String = "cert_manager_version";
+    CILIUM_VERSION: String = "cilium_version";
+    CONTAINER_MANAGER: String = "container_manager";
+    CONTAINERD_VERSION: String = "containerd_version";
+    CONTROL_PLANE_NODE_BECOME_READY_TRIES: Json = "control_plane_node_become_ready_tries";
+    COREDNS_VERSION: String = "coredns_version";
+    CRIO_VERSION: String = "crio_version";
+    DNS_MODE: String = "dns_mode";
+    DOCKER_VERSION: String = "docker_version";
+    ENABLE_NODELOCALDNS: bool = "enable_nodelocaldns";
+    ETCD_CERT_DIR: String = "etcd_cert_dir";
+    ETCD_DEPLOYMENT_TYPE: String = "etcd_deployment_type";
+    ETCD_KUBEADM_ENABLED: bool = "etcd_kubeadm_enabled";
+    ETCD_VERSION: String = "etcd_version";
+    FIRST_KUBE_CONTROL_PLANE: String = "first_kube_control_plane";
+    FLANNEL_VERSION: String = "flannel_version";
+    INGRESS_NGINX_ENABLED: bool = "ingress_nginx_enabled";
+    INGRESS_NGINX_VERSION: String = "ingress_nginx_version";
+    KUBE_APISERVER_PORT: String = "kube_apiserver_port";
+    KUBE_NETWORK_PLUGIN: String = "kube_network_plugin";
+    KUBE_OVN_VERSION: String = "kube_ovn_version";
+    KUBE_ROUTER_VERSION: String = "kube_router_version";
+    METALLB_ENABLED: bool = "metallb_enabled";
+    METALLB_VERSION: String = "metallb_version";
+    METRICS_SERVER_ENABLED: bool = "metrics_server_enabled";
+    METRICS_SERVER_VERSION: String = "metrics_server_version";
+    NODELOCALDNS_VERSION: String = "nodelocaldns_version";
+    SYSTEM_UPGRADE: bool = "system_upgrade";
+    SYSTEM_UPGRADE_REBOOT: String = "system_upgrade_reboot";
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

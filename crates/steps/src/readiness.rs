@@ -14,7 +14,7 @@ const CHECKS_IN_A_ROW: u32 = 4;
 const CHECK_PAUSE: Duration = Duration::from_millis(750);
 /// The priority class of the pods that a node needs to work: network plugins, kube-proxy and
 /// storage drivers.
-const CRITICAL: &str = "system-node-critical";
+pub(crate) const CRITICAL: &str = "system-node-critical";
 
 /// The time that a node may take to become healthy, including the pull of network plugin images.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -229,10 +229,22 @@ impl KubeClient {
     /// # Errors
     /// No API server answers, or it refuses the request. A missing pod is no error.
     pub async fn force_delete_pod(&self, pod: &Pod) -> Result<(), KubeError> {
+        self.delete_pod_within(pod, Some(0)).await
+    }
+
+    /// Deletes a pod with its grace period, without asking a PDB.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request. A missing pod is no error.
+    pub async fn delete_pod(&self, pod: &Pod) -> Result<(), KubeError> {
+        self.delete_pod_within(pod, None).await
+    }
+
+    async fn delete_pod_within(&self, pod: &Pod, grace: Option<u32>) -> Result<(), KubeError> {
         let (namespace, name) = namespace_and_name(pod);
         let api: Api<Pod> = Api::namespaced(self.client.clone(), namespace);
         let params = DeleteParams {
-            grace_period_seconds: Some(0),
+            grace_period_seconds: grace,
             preconditions: Some(kube::api::Preconditions {
                 uid: pod.metadata.uid.clone(),
                 resource_version: None,

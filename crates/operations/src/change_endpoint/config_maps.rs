@@ -9,6 +9,7 @@ use kopsrun_facts::api_route::declared_endpoint::ENDPOINTS_IN_USE;
 use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::settings::{self, CLUSTER_CONFIGURATION, items, to_text};
 use kopsrun_step_engine::OperationError;
+use kopsrun_steps::daemon_sets::describe_rollout;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -62,14 +63,7 @@ impl EndpointContext {
 
         let probe = async || {
             let set = kube.object(KUBE_PROXY).await?.unwrap_or_default();
-            let count = |name: &str| set["status"][name].as_u64().unwrap_or_default();
-            let done = count("updatedNumberScheduled").min(count("numberAvailable"));
-            let all = count("desiredNumberScheduled");
-            let is_done =
-                set["status"]["observedGeneration"] == set["metadata"]["generation"] && done == all;
-            Ok(is_done
-                .then(String::new)
-                .ok_or(format!("{done} of {all} pods are new and ready")))
+            Ok(describe_rollout(&set, 0).map_or(Ok(String::new()), Err))
         };
         let on_timeout = |why| {
             OperationError::new(format!("kube-proxy has not restarted: {why}"))

@@ -5,26 +5,19 @@
 
 use super::ConfigureContext;
 use super::config_maps::{self, NAMESPACE};
-use http::Method;
-use kopsrun_cluster::kube::{ConfigMap, KubeClient, Pod, is_ready, node_of, pod_is_ready};
+use kopsrun_cluster::kube::{ConfigMap, is_ready, node_of, pod_is_ready};
 use kopsrun_facts::configuration::PREVIOUS_PROXY_CONFIGURATION as PREVIOUS;
 use kopsrun_facts::configuration::documents::DocumentKind;
 use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::node;
 use kopsrun_step_engine::step::StepDefinition;
-use kopsrun_step_engine::wording::{count_of, describe_last_error};
-use kopsrun_step_engine::{OperationError, SharedStep, WaitControl};
+use kopsrun_step_engine::wording::count_of;
+use kopsrun_step_engine::{OperationError, SharedStep};
+use kopsrun_steps::kube_proxy::{MIN_UPTIME, SELECTOR, START_LIMIT, replace_pod};
 use kopsrun_steps::probe_pod::PodProbe;
-use serde_json::json;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 const KIND: DocumentKind = DocumentKind::Proxy;
-const SELECTOR: &str = "k8s-app=kube-proxy";
-const PAUSE: Duration = Duration::from_millis(500);
-/// A kube-proxy that has run for this long has accepted its settings and its machine.
-const MIN_UPTIME: Duration = Duration::from_secs(3);
-const START_LIMIT: Duration = Duration::from_secs(120);
 
 pub(super) fn step(context: &Arc<ConfigureContext>) -> Option<SharedStep> {
     let step = StepDefinition::once("configure-kube-proxy", run)
@@ -35,13 +28,6 @@ pub(super) fn step(context: &Arc<ConfigureContext>) -> Option<SharedStep> {
         .uploads
         .contains(&KIND)
         .then(|| step.bind_context(context))
-}
-
-fn path_of(pod: &Pod) -> String {
-    format!(
-        "/api/v1/namespaces/{NAMESPACE}/pods/{}",
-        pod.metadata.name.as_deref().unwrap_or_default()
-    )
 }
 
 async fn run(context: &ConfigureContext) -> Result<String, OperationError> {
@@ -95,7 +81,7 @@ async fn run(context: &ConfigureContext) -> Result<String, OperationError> {
             } else {
                 MIN_UPTIME
             };
-            replace_pod(context, node, watch, wait).await?;
+            replace_pod(kube, node, watch, wait).await?;
             match node::host(&context.cx.site, &nodes, node) {
                 Some(host) if index == 0 => {
                     probe.verify_node(&host, START_LIMIT, Some(worked)).await
@@ -124,7 +110,7 @@ async fn run(context: &ConfigureContext) -> Result<String, OperationError> {
             } else {
                 &names[..=index]
             } {
-                replace_pod(context, node, MIN_UPTIME, wait.uninterruptible()).await?;
+                replace_pod(kube, node, MIN_UPTIME, wait.uninterruptible()).await?;
             }
             config_maps::edit(kube, name, finish).await
         };
@@ -142,77 +128,4 @@ async fn run(context: &ConfigureContext) -> Result<String, OperationError> {
         "{} with the new settings",
         count_of(names.len(), "pod")
     ))
-}
-
-/// Lists the node's kube-proxy pods, only in `kube-system`: a tenant can give pods the same label.
-async fn list_proxy_pods(kube: &KubeClient, node: &str) -> Result<Vec<Pod>, OperationError> {
-    Ok(kube
-        .pods_on(node, SELECTOR)
-        .await?
-        .keep_namespaces(&[NAMESPACE]))
-}
-
-/// Deletes the node's kube-proxy pod, and waits until the new one has run for `watch` without a
-/// restart.
-async fn replace_pod(
-    context: &ConfigureContext,
-    node: &str,
-    watch: Duration,
-    wait: WaitControl<'_>,
-) -> Result<(), OperationError> {
-    let kube = context.cx.kube().await?;
-    let old = list_proxy_pods(kube, node).await?;
-    for pod in &old {
-        match kube
-            .send(
-                "delete a pod of kube-proxy",
-                Method::DELETE,
-                &path_of(pod),
-                &json!({}),
-            )
-            .await
-        {
-            Err(why) if why.code() != 404 => return Err(why.into()),
-            _ => {}
-        }
-    }
-
-    let mut wait = wait.begin(&format!("kube-proxy on {node}"));
-    let mut since = None;
-    while since.is_none_or(|since: Instant| since.elapsed() < watch) {
-        if since.is_none() && wait.duration() > START_LIMIT {
-            return Err(OperationError::new(format!(
-                "kube-proxy on {node} isn't ready after {} s",
-                START_LIMIT.as_secs()
-            )));
-        }
-        wait.pause(PAUSE, "").await?;
-        let pods = list_proxy_pods(kube, node).await?;
-        let new = pods.iter().find(|pod| {
-            old.iter()
-                .all(|deleted| deleted.metadata.uid != pod.metadata.uid)
-        });
-        since = if new.is_some_and(pod_is_ready) {
-            since.or(Some(Instant::now()))
-        } else {
-            None
-        };
-
-        let mut containers = new
-            .and_then(|pod| pod.status.as_ref()?.container_statuses.as_ref())
-            .into_iter()
-            .flatten();
-        if let Some(pod) = new
-            && containers.any(|container| container.restart_count > 0)
-        {
-            let log = kube
-                .text(&format!("{}/log?tailLines=1000", path_of(pod)))
-                .await;
-            let why = describe_last_error(&log.unwrap_or_default());
-            return Err(OperationError::new(format!(
-                "kube-proxy on {node} ends after its start: {why}"
-            )));
-        }
-    }
-    Ok(())
 }

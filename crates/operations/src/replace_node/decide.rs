@@ -241,6 +241,9 @@ impl NodeExchange<'_> {
         let request = JoinRequest {
             hosts: &[self.options.target_host().to_owned()],
             replaces: Some(self.before),
+            version: self
+                .options
+                .choose_version(&self.cx.site, self.before, self.state)?,
             patience: self.options.ready_timeout,
             is_unconfirmed: self.machine.is_unconfirmed,
         };

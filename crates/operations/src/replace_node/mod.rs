@@ -5,6 +5,7 @@
 mod decide;
 mod forecast;
 mod plan;
+mod version;
 mod wait_for_kubelet;
 #[cfg(test)]
 mod whole_plan_tests;
@@ -44,6 +45,9 @@ pub struct ReplaceOptions {
     pub node: String,
     /// The inventory name of another host that takes its place.
     pub with: Option<String>,
+    /// The Kubernetes version of the new node: `1.34.3`, or `1.34` for that of the API servers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub to: Option<String>,
     pub in_place: bool,
     pub discard_data: bool,
     /// Accept the new host key of the machine, as confirmed on the command line.
@@ -343,6 +347,15 @@ impl ReplaceOptions {
         if member.has_kubernetes {
             node = Some(self.decide_node(cx, machine, state)?);
         }
+        if self.to.is_some() && node.as_ref().is_none_or(|found| found.join.is_none()) {
+            return Err(OperationError::new(format!(
+                "only the etcd member of {} is replaced, so --to has no effect",
+                self.node
+            ))
+            .hint("run the command without --to; `kopsrun upgrade` changes the version of a node that stays")
+            .into());
+        }
+
         Ok(ReplaceFindings {
             node,
             member: Some(member),

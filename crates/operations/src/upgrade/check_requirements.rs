@@ -297,6 +297,7 @@ fn describe_machine(
     let info = node.and_then(|node| system_info(node).use_for_this_node_only());
     let runtime = info.map(|info| info.container_runtime_version.as_str());
     let containerd = runtime.and_then(|runtime| runtime.strip_prefix("containerd://"));
+    let keeps_containerd = target.next_containerd.is_none();
     let by_kubeadm = target.provisioner == NodeProvisioner::Kubeadm;
     let flags = list_next_flags(setup, &target.provisioner, route);
     // kubespray puts cri-dockerd between the kubelet and Docker by itself.
@@ -317,7 +318,9 @@ fn describe_machine(
         host: host.name.to_owned(),
         kubelet: target.before,
         kernel: info.and_then(|info| ReleaseVersion::parse(&info.kernel_version)),
-        containerd: containerd.and_then(ReleaseVersion::parse),
+        containerd: target
+            .next_containerd
+            .or(containerd.and_then(ReleaseVersion::parse)),
         flags,
         has_dockershim,
         refuses_cgroups: setup.has_cgroup_v1 && !allows_cgroup_v1?,
@@ -325,8 +328,8 @@ fn describe_machine(
         lacks_socket_annotation: needs_annotation && lacks_annotation,
         has_version_lock: by_kubeadm && setup.has_version_lock,
         has_selinux: setup.has_selinux,
-        has_containerd_format_1: setup.has_containerd_format_1,
-        has_removed_containerd_settings: setup.has_removed_containerd_settings,
+        has_containerd_format_1: keeps_containerd && setup.has_containerd_format_1,
+        has_removed_containerd_settings: keeps_containerd && setup.has_removed_containerd_settings,
     })
 }
 
@@ -341,6 +344,18 @@ fn check_layout(target: &UpgradeTarget, state: &ClusterState) -> PlanResult<()> 
 
     let host = &target.node.host;
     let machine = state.host(host).machine()?;
+    let mut servers = machine.components.iter();
+    if target.provisioner == NodeProvisioner::Binaries
+        && servers.any(|one| ComponentKind::CONTROL_PLANE.contains(&one.kind) && one.is_pod())
+    {
+        return Err(OperationError::new(format!(
+            "{host}: the control plane runs in static pods, and the provisioner `binaries` would upgrade only the kubelet"
+        ))
+        .hint("if kubespray made the cluster, set `kubespray_dir` to a checkout, and remove `provisioner`")
+        .hint("otherwise set `provisioner` to kubeadm, or to your own playbook")
+        .into());
+    }
+
     Ok(check_node_layout(
         host,
         machine,

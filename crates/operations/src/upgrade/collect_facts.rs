@@ -37,6 +37,7 @@ pub(super) fn describe_cluster(
         has_old_kubeadm: has_old_kubeadm(site, &nodes, state)?,
         nodes,
         etcd: None,
+        first_host: None,
         is_begun: is_begun?,
         others_at_work: concurrent_maintenance::list_maintenance(tools?, all, ""),
     };
@@ -156,6 +157,7 @@ pub(super) fn describe_target(
     Ok(UpgradeTarget {
         provisioner: choose_provisioner(site, &node.host, state)?,
         before: node.kubelet,
+        next_containerd: None,
         node: RollingTarget {
             name: node.name.clone(),
             host: node.host.clone(),

@@ -4,6 +4,7 @@ use super::add_ons::{self, KeptAddOns};
 use super::catch_up::plan_catch_up;
 use super::hand_edits::{self, KubeadmOutlook};
 use super::kubernetes_change::{KubernetesChange, UpgradeTarget, VersionSupply};
+use super::kubespray::{KubesprayInput, KubesprayUpgrade};
 use super::{COMMAND, UpgradeFacts, UpgradeFindings, UpgradeOptions, UpgradePlan, VersionPlan};
 use super::{check_requirements, collect_facts, package_sources, plan, route};
 use crate::upgrade_etcd::{self, EtcdUpgradeFindings};
@@ -37,11 +38,12 @@ pub(super) fn decide(
     let etcd = upgrade_etcd::decide_newest(cx, &options.etcd_options(), reached, state)?;
     facts.etcd = etcd.as_ref().map(|etcd| etcd.goal).or(facts.etcd);
 
-    let plan = state.compute_once(&["upgrade_plan"], || plan(&facts, to, &options))?;
+    let (plan, kubespray) = plan_hosts(cx, &mut facts, &options, to, state)?;
     let drained: Vec<&str> = plan.nodes().iter().map(|node| node.name.as_str()).collect();
     let catch_up = plan_catch_up(cx, &facts.nodes, to, &options, state)?;
     let changes_etcd = etcd.as_ref().is_some_and(EtcdUpgradeFindings::disturbs);
-    if drained.is_empty() && (catch_up.steps.is_empty() || changes_etcd) {
+    let is_idle = drained.is_empty() && kubespray.members.is_empty();
+    if is_idle && (catch_up.steps.is_empty() || changes_etcd) {
         return Err(end_without_nodes(to, etcd));
     }
 
@@ -54,7 +56,7 @@ pub(super) fn decide(
             despite_others,
         ))
         .finish()?;
-    if drained.is_empty() {
+    if is_idle {
         return Ok(UpgradeFindings {
             catch_up,
             to,
@@ -67,9 +69,12 @@ pub(super) fn decide(
         .drain
         .ask_about_losses(cx, &drained, state)?;
 
-    let targets = state.compute_once(&["upgrade_targets"], || {
+    let mut targets = state.compute_once(&["upgrade_targets"], || {
         collect_facts::find_targets(&cx.site, &plan, &options.rolling, state)
     })?;
+    for target in targets.values_mut() {
+        target.next_containerd = kubespray.find_containerd(&target.node.host);
+    }
     let upgrade = ClusterUpgrade {
         cx,
         state,
@@ -77,9 +82,42 @@ pub(super) fn decide(
         options,
         facts,
         plan,
+        kubespray,
         to,
     };
     upgrade.check_all(etcd, catch_up)
+}
+
+/// Orders the nodes, and decides what kubespray does. Adds to `facts` what follows from that.
+fn plan_hosts(
+    cx: &RunContext,
+    facts: &mut UpgradeFacts,
+    options: &UpgradeOptions,
+    to: ReleaseVersion,
+    state: &ClusterState,
+) -> PlanResult<(UpgradePlan, Arc<KubesprayUpgrade>)> {
+    let site = &cx.site;
+    facts.first_host = KubesprayInput {
+        site,
+        state,
+        facts,
+        options,
+        to,
+    }
+    .find_first()?;
+    let plan = state.compute_once(&["upgrade_plan"], || plan(facts, to, options))?;
+
+    let input = KubesprayInput {
+        site,
+        state,
+        facts,
+        options,
+        to,
+    };
+    let kubespray =
+        state.compute_once(&["upgrade_kubespray"], || input.decide(&plan).map(Arc::new))?;
+    facts.etcd = kubespray.members.oldest.or(facts.etcd);
+    Ok((plan, kubespray))
 }
 
 /// Returns the end of a run in which all selected nodes already have the version `to`.
@@ -110,6 +148,7 @@ struct ClusterUpgrade<'a> {
     plan: UpgradePlan,
     /// The nodes that the plan changes, by name.
     targets: BTreeMap<String, UpgradeTarget>,
+    kubespray: Arc<KubesprayUpgrade>,
     to: ReleaseVersion,
 }
 
@@ -126,7 +165,6 @@ impl ClusterUpgrade<'_> {
         let machines = self.check_machines();
         let outlook = self.check_edits();
         let pods = self.check_pods();
-        let kubespray = self.check_etcd_of_kubespray();
         let removed_apis = self.describe_removed_apis();
         let backup = self.find_backup();
         PlanChecks::default()
@@ -137,7 +175,6 @@ impl ClusterUpgrade<'_> {
             .and(&machines)
             .and(&outlook)
             .and(&pods)
-            .and(&kubespray)
             .and(&backup)
             .finish()?;
 
@@ -155,7 +192,7 @@ impl ClusterUpgrade<'_> {
         notes.extend(machines?);
         notes.extend(outlook.notes.iter().cloned());
         notes.extend(pods?);
-        notes.extend(kubespray?);
+        notes.extend(self.kubespray.notes.iter().cloned());
         notes.extend(removed_apis?);
         notes.extend(backup?);
 
@@ -170,6 +207,7 @@ impl ClusterUpgrade<'_> {
             catch_up,
             trials: trials?,
             etcd,
+            kubespray: Arc::clone(&self.kubespray),
             rolls,
             to: self.to,
             nodes: count_of(self.targets.len(), "node"),
@@ -231,23 +269,6 @@ impl ClusterUpgrade<'_> {
         rolling::survey_pods(&nodes, &self.options.rolling.drain, self.state)
     }
 
-    /// Returns a note if kubespray upgrades etcd, and refuses to upgrade etcd beside it.
-    fn check_etcd_of_kubespray(&self) -> Result<Option<String>, OperationError> {
-        let mut provisioners = self.list_control_plane_provisioners().into_iter();
-        if !provisioners.any(|one| matches!(one, NodeProvisioner::Kubespray(_))) {
-            return Ok(None);
-        }
-
-        if !self.options.etcd_programs.is_empty() || !self.options.etcd_images.is_empty() {
-            return Err(OperationError::new(
-                "kubespray upgrades etcd itself and could downgrade it again",
-            )
-            .hint("run the command without --etcd-programs and --etcd-image"));
-        }
-        let note = "kubespray also upgrades etcd, to the version set in its checkout";
-        Ok(Some(note.to_owned()))
-    }
-
     fn describe_removed_apis(&self) -> PlanResult<Vec<String>> {
         if !self.changes_control_plane() {
             return Ok(Vec::new());
@@ -255,14 +276,14 @@ impl ClusterUpgrade<'_> {
         check_requirements::describe_removed_apis(&self.cx.site, self.to, self.state)
     }
 
-    /// Returns a note on the backup that a change of the control plane needs, or `None` if no backup
+    /// Returns a note on the backup that a change of the control plane or of etcd needs, or `None` if no backup
     /// is required.
     fn find_backup(&self) -> PlanResult<Option<String>> {
         let Some(limit) = self.options.rolling.backup_age else {
             return Ok(None);
         };
         // A rollback needs no recent backup: it is used when something is already broken.
-        if self.options.back || !self.changes_control_plane() {
+        if self.options.back || !self.changes_control_plane() && self.kubespray.members.is_empty() {
             return Ok(None);
         }
 
@@ -282,6 +303,7 @@ impl ClusterUpgrade<'_> {
         for (one, supply) in self.plan.versions.iter().zip(supplies) {
             let change = KubernetesChange::new(one, &self.targets, self.options.back)
                 .keep_certificates(keeps_chain)
+                .with_kubespray(Arc::clone(&self.kubespray))
                 .with_supply(supply, skipped_phases);
             let change = Arc::new(change);
 
@@ -337,38 +359,5 @@ impl ClusterUpgrade<'_> {
         let version = format!("v{}", one.version);
         let id = format!("trial-{version}");
         trial::plan_trial(self.cx, &hosts, &id, &version, change, self.state)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::upgrade::refusal_tests::{make_kubespray, make_targets};
-    use kopsrun_state::PlantedState;
-    use kopsrun_step_engine::test_cluster::TestCluster;
-
-    #[test]
-    fn etcd_is_not_upgraded_beside_kubespray() {
-        let cluster = TestCluster::new();
-        let targets = make_targets(make_kubespray());
-        let options = UpgradeOptions {
-            etcd_programs: vec!["/etcd-3.6.5".into()],
-            ..UpgradeOptions::default()
-        };
-
-        let text = PlantedState::new(&cluster.cx).refusal(|state| {
-            let upgrade = ClusterUpgrade {
-                cx: &cluster.cx,
-                state,
-                options: options.clone(),
-                facts: UpgradeFacts::default(),
-                plan: UpgradePlan::default(),
-                targets: targets.clone(),
-                to: ReleaseVersion::default(),
-            };
-            Ok(upgrade.check_etcd_of_kubespray()?)
-        });
-        let expected = "kubespray upgrades etcd itself and could downgrade it again";
-        assert!(text.contains(expected), "{text}");
     }
 }

@@ -1,5 +1,6 @@
 //! The change that `upgrade` applies to each drained node: another Kubernetes version.
 
+use super::kubespray::KubesprayUpgrade;
 use super::plan::{ObservedNode, VersionPlan};
 use super::provisioner::{
     KubeletServer, PackageChoices, SoftwareTarget, UpgradePart, check_parts,
@@ -33,6 +34,8 @@ pub(super) struct UpgradeTarget {
     pub(super) node: RollingTarget,
     pub(super) before: ReleaseVersion,
     pub(super) provisioner: NodeProvisioner,
+    /// The version of containerd that the provisioner installs, or `None` if the node keeps its own.
+    pub(super) next_containerd: Option<ReleaseVersion>,
 }
 
 pub(super) struct KubernetesChange {
@@ -45,6 +48,7 @@ pub(super) struct KubernetesChange {
     followers: Vec<UpgradeTarget>,
     bundles: BundleSupply,
     packages: PackageChoices,
+    kubespray: Arc<KubesprayUpgrade>,
 }
 
 /// The places from which the nodes get one version.
@@ -82,6 +86,7 @@ impl KubernetesChange {
                 .collect(),
             bundles: BundleSupply::default(),
             packages: PackageChoices::default(),
+            kubespray: Arc::default(),
             version,
             back,
             keeps_certificates: false,
@@ -93,6 +98,10 @@ impl KubernetesChange {
             keeps_certificates,
             ..self
         }
+    }
+
+    pub(super) fn with_kubespray(self, kubespray: Arc<KubesprayUpgrade>) -> Self {
+        Self { kubespray, ..self }
     }
 
     /// `skipped_phases` are the phases that `kubeadm upgrade` must skip.
@@ -204,15 +213,12 @@ impl KubernetesChange {
     ) -> PlanResult<()> {
         let mut checks = Vec::new();
         for (provisioner, hosts) in self.hosts_by_provisioner() {
-            if self.back && matches!(provisioner, NodeProvisioner::Kubespray(_)) {
+            if !matches!(provisioner, NodeProvisioner::Kubespray(_)) {
+                let software = self.software(rollout, false);
+                checks.push(check_parts(provisioner, hosts[0], software, state));
+            } else if self.back {
                 return Err(kubespray_rollback_refusal().into());
             }
-            checks.push(check_parts(
-                provisioner,
-                hosts[0],
-                self.software(rollout, false),
-                state,
-            ));
             checks.push(state.check_hooks(&rollout.options.hooks, rollout.command, hosts[0]));
         }
         collect_all(checks).map(drop)
@@ -220,9 +226,17 @@ impl KubernetesChange {
 
     /// Returns the step that copies the software to all hosts, or `None` if there are no hosts.
     pub(super) fn stage_step(&self, rollout: &Arc<RollingContext>) -> Option<SharedStep> {
-        let hosts = self.targets().map(|target| target.node.host.clone());
-        (!self.hosts_by_provisioner().is_empty())
-            .then(|| steps::stage::step(rollout, &self.version, hosts.collect()))
+        let members = self.kubespray.members.list_hosts();
+        let nodes = self.targets().map(|target| target.node.host.as_str());
+        let others = nodes.filter(|host| !members.contains(host));
+        let hosts: Vec<_> = members
+            .iter()
+            .copied()
+            .chain(others)
+            .map(str::to_owned)
+            .collect();
+        (!hosts.is_empty() || !self.followers.is_empty())
+            .then(|| steps::stage::step(rollout, &self.version, hosts))
     }
 
     /// Returns true if a trial start needs nothing of the staging, because it pulls its images.
@@ -233,11 +247,11 @@ impl KubernetesChange {
         })
     }
 
-    /// Stages the version on those hosts for which `is_selected` returns true.
+    /// Runs the staging of the step files on those hosts for which `is_selected` returns true.
     async fn stage_selected(
         &self,
         rollout: &RollingContext,
-        is_selected: impl Fn(&NodeProvisioner, &str) -> bool,
+        is_selected: impl Fn(&str) -> bool,
     ) -> Result<(), OperationError> {
         let part = if self.back {
             UpgradePart::StageBack
@@ -245,8 +259,8 @@ impl KubernetesChange {
             UpgradePart::Stage
         };
         for (provisioner, mut hosts) in self.hosts_by_provisioner() {
-            hosts.retain(|host| is_selected(provisioner, host));
-            if !hosts.is_empty() {
+            hosts.retain(|host| is_selected(host));
+            if !hosts.is_empty() && !matches!(provisioner, NodeProvisioner::Kubespray(_)) {
                 let software = self.software(rollout, false);
                 run_part(provisioner, part, &hosts.join(","), software).await?;
             }
@@ -298,10 +312,9 @@ impl NodeChange for KubernetesChange {
                 .iter()
                 .map(|target| target.node.host.as_str())
                 .collect();
-            self.stage_selected(rollout, |provisioner, host| {
-                matches!(provisioner, NodeProvisioner::Kubespray(_)) || followers.contains(host)
-            })
-            .await
+            self.stage_selected(rollout, |host| followers.contains(host))
+                .await?;
+            self.kubespray.gather_facts(&rollout.cx).await
         })
     }
 
@@ -310,10 +323,11 @@ impl NodeChange for KubernetesChange {
         rollout: &'a RollingContext,
         hosts: &'a [String],
     ) -> ChangeResult<'a, ()> {
-        Box::pin(self.stage_selected(rollout, |provisioner, host| {
-            !matches!(provisioner, NodeProvisioner::Kubespray(_))
-                && hosts.iter().any(|own| own == host)
-        }))
+        Box::pin(async {
+            self.stage_selected(rollout, |host| hosts.iter().any(|own| own == host))
+                .await?;
+            self.kubespray.stage(&rollout.cx, hosts).await
+        })
     }
 
     fn is_applied<'a>(
@@ -347,6 +361,9 @@ impl NodeChange for KubernetesChange {
                 .find(|planned| planned.node.host == target.host);
             let planned = planned.expect("the steps are made from these targets");
             let provisioner = &planned.provisioner;
+            if let NodeProvisioner::Kubespray(_) = provisioner {
+                return self.kubespray.upgrade_node(rollout, target).await;
+            }
 
             let mut first = false;
             if target.is_control_plane && *provisioner == NodeProvisioner::Kubeadm {

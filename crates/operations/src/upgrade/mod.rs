@@ -15,6 +15,7 @@ mod follow_step;
 mod forecast;
 mod hand_edits;
 mod kubernetes_change;
+mod kubespray;
 mod package_sources;
 mod plan;
 mod programs;
@@ -43,6 +44,7 @@ use kopsrun_step_engine::{OperationPlan, PlanPart, RunContext, StepsEnd, groups}
 use kopsrun_steps::rolling::{self, RollingContext, RollingOptions, steps};
 use kopsrun_steps::{change_settings, lock_cluster};
 use kubernetes_change::KubernetesChange;
+use kubespray::KubesprayUpgrade;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -77,6 +79,11 @@ pub struct UpgradeOptions {
 }
 
 impl UpgradeOptions {
+    /// Returns true if the operator has given releases of etcd.
+    fn upgrades_etcd(&self) -> bool {
+        !self.etcd_programs.is_empty() || !self.etcd_images.is_empty()
+    }
+
     fn etcd_options(&self) -> EtcdUpgradeOptions {
         EtcdUpgradeOptions {
             programs: self.etcd_programs.clone(),
@@ -95,11 +102,21 @@ pub(crate) struct UpgradeFindings {
     /// One trial start for each version that the control plane gets.
     trials: PlanPart,
     etcd: Option<EtcdUpgradeFindings>,
+    kubespray: Arc<KubesprayUpgrade>,
     /// One entry for each version on the upgrade path. Empty if only `catch_up` is left to do.
     rolls: Vec<(Arc<KubernetesChange>, Arc<RollingContext>)>,
     to: ReleaseVersion,
     /// The number of nodes as text, such as "3 nodes".
     nodes: String,
+}
+
+impl UpgradeFindings {
+    /// Returns true if kubespray upgrades etcd members, and no node is left to upgrade.
+    fn has_only_members(&self) -> bool {
+        let mut rolls = self.rolls.iter();
+        !self.kubespray.members.is_empty()
+            && rolls.all(|(change, _)| change.targets().next().is_none())
+    }
 }
 
 impl UpgradeOptions {
@@ -142,7 +159,7 @@ impl Operation for UpgradeOptions {
         let mut hosts = self.rolling.hosts.clone();
         hosts.retain(|host| nodes.contains(host));
         // All etcd members are upgraded, also those on hosts that are not selected.
-        if !self.etcd_programs.is_empty() || !self.etcd_images.is_empty() {
+        if self.upgrades_etcd() {
             let members = groups::etcd_hosts(&cx.site);
             hosts.retain(|host| !members.contains(host));
             hosts.extend(members);
@@ -158,7 +175,7 @@ impl Operation for UpgradeOptions {
         decide::decide(cx, self, state)
     }
 
-    fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+    fn plan(&self, cx: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         let Some((goal, last)) = facts.rolls.last() else {
             let title = format!("Upgrade kubeadm-config and the add-ons to v{}", facts.to);
             return Ok(OperationPlan::new(title, facts.catch_up.clone()));
@@ -185,7 +202,14 @@ impl Operation for UpgradeOptions {
             part = part.ends_with(gate).followed_by(etcd.plan_part());
         }
 
+        let members = facts.kubespray.plan_member_steps(cx, &last.options);
+        part = part.followed_by(PlanPart::from_steps(members));
         part = part.followed_by(facts.catch_up.clone());
+        if facts.has_only_members() {
+            let title = facts.kubespray.members.title();
+            return Ok(OperationPlan::new(title, part.with_time(2)));
+        }
+
         for (change, roll) in &facts.rolls {
             part = part.followed_by(PlanPart::from_steps(change.steps(roll)));
         }
@@ -201,6 +225,8 @@ impl Operation for UpgradeOptions {
     ) -> Result<OperationReport, OperationStop> {
         let done = if facts.rolls.is_empty() {
             format!("kubeadm has applied v{} again", facts.to)
+        } else if facts.has_only_members() {
+            facts.kubespray.members.describe_result()
         } else {
             format!("v{} runs on {}, all healthy", facts.to, facts.nodes)
         };

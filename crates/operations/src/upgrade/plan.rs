@@ -34,7 +34,7 @@ pub struct ObservedNode {
 
 impl ObservedNode {
     /// Returns true if the node is selected and is not yet healthy with `version`.
-    fn waits_for(&self, version: ReleaseVersion) -> bool {
+    pub(super) fn waits_for(&self, version: ReleaseVersion) -> bool {
         let has_it = self.kubelet == version && self.server.is_none_or(|own| own == version);
         self.chosen && !(has_it && self.fit)
     }
@@ -52,6 +52,8 @@ pub struct UpgradeFacts {
     pub is_begun: bool,
     /// Other maintenance that is under way on the nodes, one sentence each.
     pub others_at_work: Vec<String>,
+    /// The control-plane host with which the installer must begin, if it has such a rule.
+    pub first_host: Option<String>,
 }
 
 /// The plan for one version on the upgrade path.
@@ -113,7 +115,7 @@ pub fn plan(
         if facts.has_old_kubeadm && !options.back && changes_control_plane(&meant, version) {
             version_skew::check_kubeadm_skew(version, &meant)?;
         }
-        let waves = waves(&meant, version, options)?;
+        let waves = waves(&meant, version, facts.first_host.as_deref(), options)?;
 
         for (node, _) in nodes
             .iter_mut()
@@ -161,6 +163,7 @@ fn changes_control_plane(nodes: &[ObservedNode], version: ReleaseVersion) -> boo
 fn waves(
     nodes: &[ObservedNode],
     to: ReleaseVersion,
+    first_host: Option<&str>,
     options: &UpgradeOptions,
 ) -> Result<Vec<Vec<ObservedNode>>, OperationError> {
     let (control_plane_hosts, workers): (Vec<_>, Vec<_>) =
@@ -169,9 +172,10 @@ fn waves(
         .into_iter()
         .filter(|node| node.waits_for(to))
         .collect();
-    // Nodes that are out of service go first: they can't get worse. The etcd leader goes last, so
-    // that the leader changes only once.
-    control_plane_hosts.sort_by_key(|node| (node.serves, node.leads));
+    // After the installer's choice come the nodes that are out of service: they can't get worse. The
+    // etcd leader goes last, so that the leader changes only once.
+    control_plane_hosts
+        .sort_by_key(|node| (first_host != Some(&node.host), node.serves, node.leads));
     let control_plane_hosts = control_plane_hosts
         .into_iter()
         .map(|node| vec![node.clone()]);

@@ -1,21 +1,17 @@
 //! Checks that each node can get a version, as far as the controller can tell.
 
 use super::kubernetes_change::KubernetesChange;
-use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::system_info;
 use kopsrun_safe_types::foreign::JoinName;
 use kopsrun_state::{ClusterState, PlanResult};
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::variables;
-use kopsrun_step_engine::wording::list_some;
-use kopsrun_steps::kubespray::KubesprayCheckout;
 use kopsrun_steps::provisioner::NodeProvisioner;
-use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-/// Refuses a version that a node's kubespray checkout or directory of binaries doesn't provide.
+/// Refuses a version that a node's directory of binaries doesn't provide.
 /// `is_goal` is false for an intermediate version.
 pub(super) fn check(
     site: &ClusterSite,
@@ -23,68 +19,12 @@ pub(super) fn check(
     is_goal: bool,
     state: &ClusterState,
 ) -> PlanResult<()> {
-    let version = &change.version;
-    let mut checked = BTreeSet::new();
     for target in change.targets() {
-        let host = &target.node.host;
-        match target.provisioner {
-            NodeProvisioner::Kubespray(_) if !is_goal => {
-                return Err(OperationError::new(format!(
-                    "{host}: one kubespray checkout can't upgrade across several minor versions"
-                ))
-                .hint(format!(
-                    "upgrade one minor version at a time, each with its matching checkout; start with --to {version}"
-                ))
-                .into());
-            }
-            NodeProvisioner::Kubespray(ref checkout) => {
-                // The variables of the first host count for all hosts with the same checkout.
-                if checked.insert(checkout) {
-                    check_checkout(site, host, checkout, version, state)?;
-                }
-            }
-            NodeProvisioner::Binaries => check_binaries(site, host, version, is_goal, state)?,
-            NodeProvisioner::Kubeadm | NodeProvisioner::Own(_) => {}
+        if target.provisioner == NodeProvisioner::Binaries {
+            check_binaries(site, &target.node.host, &change.version, is_goal, state)?;
         }
     }
     Ok(())
-}
-
-/// Refuses a version for which the checkout has no checksums. kubespray would fail only at the
-/// download, when the node is already drained.
-fn check_checkout(
-    site: &ClusterSite,
-    host: &str,
-    checkout: &KubesprayCheckout,
-    version: &str,
-    state: &ClusterState,
-) -> PlanResult<()> {
-    let known = checkout.list_versions(state)?;
-    let Some((known, wanted)) = known.zip(ReleaseVersion::parse(version)) else {
-        return Ok(());
-    };
-
-    // A value that can't be rendered here counts as set: it may need kubespray's defaults.
-    let has_own_checksum = [
-        variables::KUBELET_BINARY_CHECKSUM,
-        variables::KUBELET_CHECKSUMS,
-    ]
-    .into_iter()
-    .any(|name| site.variable(host, name) != Ok(None));
-    if known.contains(&wanted) || has_own_checksum {
-        return Ok(());
-    }
-
-    let newest = known.iter().rev().map(|one| format!("v{one}"));
-    Err(OperationError::new(format!(
-        "{host}: the checkout in `kubespray_dir` has no checksums of Kubernetes {version}"
-    ))
-    .hint(format!(
-        "choose a version that it has: {}",
-        list_some(newest)
-    ))
-    .hint("or set `kubespray_dir` to a release of kubespray that has this one")
-    .into())
 }
 
 /// Refuses if `kubernetes_programs` has no kubelet of this version for the host's architecture.

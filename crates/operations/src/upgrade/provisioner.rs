@@ -11,7 +11,7 @@ use kopsrun_step_engine::tagged_playbook::vars;
 use kopsrun_step_engine::variables;
 use kopsrun_step_engine::{OperationError, RunContext};
 use kopsrun_steps::create::prepare::has_own_packages;
-use kopsrun_steps::kubespray::{self, KubesprayCheckout};
+use kopsrun_steps::kubespray::KubesprayCheckout;
 use kopsrun_steps::provisioner::NodeProvisioner;
 use serde::Serialize;
 use serde_json::json;
@@ -100,10 +100,8 @@ pub(super) fn choose_provisioner(
     if let Some(named) = NodeProvisioner::for_host(site, host, CHOICES, state)? {
         return Ok(named);
     }
-    if site.variable(host, variables::KUBESPRAY_DIR)?.is_some() {
-        return Ok(NodeProvisioner::Kubespray(KubesprayCheckout::for_host(
-            site, host, state,
-        )?));
+    if let Some(checkout) = KubesprayCheckout::find(site, host, state)? {
+        return Ok(NodeProvisioner::Kubespray(checkout));
     }
     if has_own_packages(site)? || is_from_packages(state.host(host))? {
         return Ok(NodeProvisioner::Kubeadm);
@@ -121,27 +119,15 @@ pub(super) fn choose_provisioner(
         .into())
 }
 
-/// Runs one part of the upgrade on `hosts`, a list such as `node1,node2`.
+/// Runs one part of a step file on `hosts`, a list such as `node1,node2`.
 pub(super) async fn run_part(
     provisioner: &NodeProvisioner,
     part: UpgradePart,
     hosts: &str,
     software: SoftwareTarget<'_>,
 ) -> Result<(), OperationError> {
-    let NodeProvisioner::Kubespray(kubespray) = provisioner else {
-        let parts = software.cx.step_file(select_step_file(provisioner));
-        return parts.run(hosts, part.tag(), software.vars(hosts)?).await;
-    };
-    let (names, limit) = match part {
-        // kubespray needs the facts of all hosts, whichever host is upgraded.
-        UpgradePart::Stage => (kubespray::FACTS, None),
-        UpgradePart::Swap => (kubespray::UPGRADE, Some(hosts)),
-        UpgradePart::StageBack | UpgradePart::Back | UpgradePart::Follow => {
-            return Err(kubespray_rollback_refusal());
-        }
-    };
-    let vars = software.for_kubespray(hosts)?;
-    kubespray.run(names, limit, vars, software.cx).await
+    let parts = software.cx.step_file(select_step_file(provisioner));
+    parts.run(hosts, part.tag(), software.vars(hosts)?).await
 }
 
 /// Checks the step file, so that a mistake is found before anything is changed.
@@ -151,10 +137,6 @@ pub(super) fn check_parts(
     software: SoftwareTarget<'_>,
     state: &ClusterState,
 ) -> PlanResult<()> {
-    if let NodeProvisioner::Kubespray(checkout) = provisioner {
-        return checkout.check(kubespray::UPGRADE, state);
-    }
-
     let key = [
         "upgrade_step_file",
         select_step_file(provisioner),
@@ -200,25 +182,6 @@ impl SoftwareTarget<'_> {
                 "kubernetes_renews_certificates",
                 json!(!self.keeps_certificates),
             ),
-        ]))
-    }
-
-    /// Returns the variables for kubespray. The version has a `v` only if the inventory's has one,
-    /// and draining is left to kopsrun.
-    fn for_kubespray(self, host: &str) -> Result<IndexMap<String, Value>, OperationError> {
-        let known = self
-            .cx
-            .site
-            .variable(host, variables::KUBE_VERSION)?
-            .unwrap_or_default();
-        let version = if known.as_str().is_some_and(|known| known.starts_with('v')) {
-            self.version
-        } else {
-            self.version.trim_start_matches('v')
-        };
-        Ok(vars([
-            ("kube_version", json!(version)),
-            ("drain_nodes", json!(false)),
         ]))
     }
 }

@@ -34,6 +34,7 @@ pub(super) fn make_targets(provisioner: NodeProvisioner) -> BTreeMap<String, Upg
         node: make_target(&TestCluster::new(), "node1"),
         before: parse_version("1.33.4"),
         provisioner,
+        next_containerd: None,
     };
     BTreeMap::from([("node1".to_owned(), target)])
 }
@@ -159,17 +160,6 @@ fn binaries_must_exist_and_fit_the_processor() {
 }
 
 #[test]
-fn kubespray_takes_no_intermediate_version() {
-    let cluster = TestCluster::new();
-    let change = KubernetesChange::new(&make_plan(), &make_targets(make_kubespray()), false);
-
-    let text = PlantedState::new(&cluster.cx)
-        .refusal(|state| programs::check(&cluster.cx.site, &change, false, state));
-    assert_has(&text, "one kubespray checkout can't upgrade across several");
-    assert_has(&text, "start with --to v1.34.3");
-}
-
-#[test]
 fn kubespray_takes_no_rollback() {
     let cluster = TestCluster::new();
     let targets = make_targets(make_kubespray());
@@ -201,4 +191,18 @@ fn only_kubeadm_can_keep_the_cross_certificate_that_pods_need() {
     let targets = make_targets(make_kubespray());
     let text = state.refusal(|state| check_requirements::needs_cross_certificate(&targets, state));
     assert_has(&text, "would drop the cross-certificate by which 3 pods");
+}
+
+#[test]
+fn binaries_cannot_upgrade_a_control_plane_of_static_pods() {
+    let cluster = PlantedState::load_cluster("kubeadm-healthy");
+    let targets = make_targets(NodeProvisioner::Binaries);
+    let route = [parse_version("1.34.5")];
+
+    let text = PlantedState::new(&cluster.cx)
+        .refusal(|state| check_requirements::check(&cluster.cx.site, &targets, &route, state));
+    assert_has(
+        &text,
+        "static pods, and the provisioner `binaries` would upgrade only the kubelet",
+    );
 }

@@ -25,6 +25,7 @@ fn both_versions_are_staged_before_the_first_node_is_drained() {
                 node,
                 before,
                 provisioner,
+                next_containerd: None,
             },
         )
     });
@@ -63,6 +64,7 @@ fn both_versions_are_staged_before_the_first_node_is_drained() {
         catch_up: PlanPart::default(),
         trials: PlanPart::default(),
         etcd: None,
+        kubespray: Arc::default(),
         rolls: rolls.collect(),
         to,
         nodes: count_of(targets.len(), "node"),

@@ -1,6 +1,6 @@
 //! Decides from the state of the cluster which members get which releases. No I/O.
 
-use super::obstacles::{ROLLBACK_NOTE, check_hosts};
+use super::obstacles::{ROLLBACK_NOTE, check_hosts, list_data_obstacles};
 use super::{
     EtcdRelease, EtcdUpgrade, EtcdUpgradeFindings, EtcdUpgradeOptions, ReleaseRoute,
     UpgradedMember, releases, running_version,
@@ -51,6 +51,36 @@ pub(crate) fn decide_newest(
     })?;
     let to = format!("{}.{}", newest.major, newest.minor);
     check_forward(upgrade, &to, "--etcd-", state).map(Some)
+}
+
+/// Checks that an installer may bring the members straight to `goal`. Unlike `etcd upgrade`, it
+/// installs no release on the way, and repairs no data.
+pub(crate) fn check_installer_upgrade(
+    site: &ClusterSite,
+    goal: ReleaseVersion,
+    state: &ClusterState,
+) -> PlanResult<()> {
+    let view = state.etcd()?;
+    check_health(view)?;
+    let oldest = view.members.iter().filter_map(running_version).min();
+    let Some(oldest) = oldest.filter(|oldest| oldest.minor < goal.minor) else {
+        return Ok(());
+    };
+
+    let obstacles = match releases::route(oldest, &goal.to_string(), &[goal], "--") {
+        Ok(_) => list_data_obstacles(&list_members(site, state)?, state)?,
+        Err(why) => vec![why.message],
+    };
+    if obstacles.is_empty() {
+        return Ok(());
+    }
+    Err(OperationError::new(format!(
+        "kubespray would install etcd {goal}, but {}",
+        obstacles.join("; ")
+    ))
+    .hint("let kopsrun upgrade etcd in this run; give each release with --etcd-programs DIR, or for static pods with --etcd-image IMAGE")
+    .hint(format!("or keep etcd at 3.{}: set `etcd_version` in the inventory", oldest.minor))
+    .into())
 }
 
 /// Returns the releases that `options` name.

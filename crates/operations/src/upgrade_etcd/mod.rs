@@ -8,7 +8,7 @@ mod steps;
 #[cfg(test)]
 mod whole_plan_tests;
 
-pub(crate) use decide::decide_newest;
+pub(crate) use decide::{check_installer_upgrade, decide_newest};
 
 use crate::Operation;
 use kopsrun_cluster::{ObservedMember, ReleaseVersion};
@@ -100,7 +100,7 @@ impl EtcdUpgrade {
 }
 
 /// Returns the version that the member runs, or `None` unless the member is healthy.
-fn running_version(seen: &ObservedMember) -> Option<ReleaseVersion> {
+pub(crate) fn running_version(seen: &ObservedMember) -> Option<ReleaseVersion> {
     if !seen.healthy() {
         return None;
     }

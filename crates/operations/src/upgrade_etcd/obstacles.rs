@@ -64,6 +64,28 @@ pub(super) fn check_hosts(
     Ok(notes)
 }
 
+/// Lists what must be repaired in the data of the members before one of them runs etcd 3.6.
+pub(super) fn list_data_obstacles(
+    members: &[UpgradedMember],
+    state: &ClusterState,
+) -> PlanResult<Vec<String>> {
+    let mut obstacles = Vec::new();
+    for member in members {
+        if member.running.is_some_and(|running| running.minor < 6) {
+            let mut remarks = UpgradeRemarks::default();
+            check_data_format(member, &mut remarks, state)?;
+            obstacles.extend(remarks.problems);
+            if !remarks.changes.is_empty() {
+                obstacles.push(format!(
+                    "the data on {} must be checked or repaired first",
+                    member.host.name
+                ));
+            }
+        }
+    }
+    Ok(obstacles)
+}
+
 /// Checks the two things in a member's data that matter from etcd 3.6 on.
 fn check_data_format(
     member: &UpgradedMember,

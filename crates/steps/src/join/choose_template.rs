@@ -1,5 +1,6 @@
 //! Chooses the template: the healthy node from which new nodes get their programs and settings.
 
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::{Node, is_ready};
 use kopsrun_facts::node;
 use kopsrun_facts::template::compare_nodes::{
@@ -28,12 +29,23 @@ pub(super) struct ChosenTemplate<'a> {
     pub(super) notes: Vec<String>,
 }
 
+/// Says which nodes may be the template.
+#[derive(Clone, Copy)]
+pub(super) enum TemplateFilter {
+    Any,
+    /// The nodes with this version, and others only if none of those is healthy.
+    Prefers(ReleaseVersion),
+    /// Only control-plane nodes with this version, for a worker.
+    OtherRole(ReleaseVersion),
+}
+
 /// Chooses a healthy node with the role of the new nodes as their template.
 pub(super) fn choose_template<'a>(
     site: &ClusterSite,
     hosts: &'a [String],
     is_control_plane: bool,
     replaced: Option<&String>,
+    filter: TemplateFilter,
     state: &'a ClusterState,
 ) -> PlanResult<ChosenTemplate<'a>> {
     let nodes = state.nodes();
@@ -50,14 +62,37 @@ pub(super) fn choose_template<'a>(
     };
 
     let control_plane_hosts = groups::control_plane_hosts(site);
-    let (alike, others) = list_candidates(
+    let (mut alike, mut others) = list_candidates(
         site,
         hosts,
         is_control_plane,
         replaced,
         &control_plane_hosts,
     );
-    search.add_candidates(&alike, true)?;
+    let nodes = search.nodes;
+    let runs = |host: &String, version| {
+        let node = state.find_node(site, nodes, host);
+        node.is_some_and(|node| node::parse_kubelet_version(node) == Ok(version))
+    };
+    match filter {
+        TemplateFilter::Any => {}
+        // Only nodes of one version can confirm each other's programs.
+        TemplateFilter::Prefers(version) => {
+            let preferred: Vec<_> = alike.extract_if(.., |host| runs(host, version)).collect();
+            if preferred.iter().any(|host| Some(host) != replaced) {
+                search.add_candidates(&preferred, true)?;
+            } else {
+                alike.extend(preferred);
+            }
+        }
+        TemplateFilter::OtherRole(version) => {
+            alike.clear();
+            others.retain(|host| runs(host, version));
+        }
+    }
+    if search.found.is_empty() {
+        search.add_candidates(&alike, true)?;
+    }
     search.add_candidates(&others, false)?;
 
     let comparison = search.compare()?;

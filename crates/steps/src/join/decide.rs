@@ -1,9 +1,9 @@
 //! Decides from the state of the cluster whether machines may become nodes, and what they get. No
 //! I/O.
 
-use super::choose_template::choose_template;
 use super::join_context::{self, JoinContext};
 use super::new_machines::NewMachines;
+use super::node_version::{VersionSource, choose_source, describe_version};
 use super::{JoinFindings, JoinRequest, install_packages, plan};
 use crate::bundle_supply::{BundleSupply, BundleVersion};
 use crate::create::prepare::has_own_packages;
@@ -36,9 +36,16 @@ pub fn decide(
     let control_plane_hosts = groups::control_plane_hosts(site);
     let is_control_plane = plan::joins_control_plane(hosts, replaced, &control_plane_hosts)?;
 
-    let chosen = choose_template(site, hosts, is_control_plane, replaced, state)?;
+    let VersionSource {
+        chosen,
+        version,
+        checkout,
+    } = choose_source(site, request, is_control_plane, state)?;
     let template = adapt_endpoint(cx, request, chosen.template, state)?;
-    let provisioner = choose_provisioner(site, &hosts[0], &template, state)?;
+    let provisioner = match checkout {
+        Some(checkout) => NodeProvisioner::Kubespray(checkout),
+        None => choose_provisioner(site, &hosts[0], &template, state)?,
+    };
     let marks = match before {
         Some(before) if !before.uid.is_empty() => before.inherited.marks.clone(),
         _ => derive_role_marks(site, hosts, &template, chosen.node),
@@ -57,9 +64,11 @@ pub fn decide(
     let (new_nodes, how) = machines.check_all()?;
 
     let inspected: Vec<String> = new_nodes.iter().map(|new| new.host.clone()).collect();
-    let wanted = BundleVersion::Preferred(&template.version);
+    let wanted = BundleVersion::Preferred(&version);
     let bundles = BundleSupply::find(cx, &inspected, wanted, state)?;
-    let mut notes = [vec![how], chosen.notes, bundles.notes()].concat();
+    let old_version = before.map_or("", |before| &before.version);
+    let first_notes = vec![how, describe_version(old_version, &version)];
+    let mut notes = [first_notes, chosen.notes, bundles.notes()].concat();
     let mut annotations = BTreeMap::new();
     if let Some(before) = before {
         notes.extend(before.inherited.describe(&before.node));
@@ -69,7 +78,7 @@ pub fn decide(
     let mut node_join = JoinContext {
         cx: cx.clone(),
         api_port: api_port?,
-        version: template.version.clone(),
+        version,
         peer: template,
         witness: chosen.witness.cloned(),
         socket: socket?,

@@ -2,12 +2,12 @@
 //! could never be upgraded.
 
 use super::choose_template::has_packages;
+use super::join_context::parse_template_version;
 use crate::create::{self, prepare::MachinePreparation};
-use kopsrun_cluster::ReleaseVersion;
 use kopsrun_facts::spec::ClusterSpec;
 use kopsrun_state::{ClusterState, PlanResult};
+use kopsrun_step_engine::RunContext;
 use kopsrun_step_engine::variables;
-use kopsrun_step_engine::{OperationError, RunContext};
 use std::sync::Arc;
 
 /// Plans the installation of the packages, or returns `None` if no host gets them. `version` is
@@ -29,11 +29,7 @@ pub(super) fn decide(
         return Ok(None);
     }
 
-    let version = ReleaseVersion::parse(version).ok_or_else(|| {
-        OperationError::new(format!(
-            "the template node reports the invalid kubelet version '{version}'"
-        ))
-    })?;
+    let version = parse_template_version(version)?;
     create::prepare_machines(cx, &ClusterSpec::read(&cx.site)?, &hosts, version, state).map(Some)
 }
 

@@ -7,8 +7,8 @@ use crate::kubespray;
 use crate::labels_taints::NodeMarks;
 use crate::maintenance_cordon;
 use crate::provisioner::NodeProvisioner;
-use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{Node, is_on, is_ready};
+use kopsrun_cluster::{ReleaseVersion, RemoteHost};
 use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::new_machine::NewMachineInspection;
 use kopsrun_facts::node::kubeconfig::{self, KubeconfigCluster};
@@ -49,7 +49,7 @@ pub(super) struct JoinContext {
     pub(super) peer: TemplateNode,
     /// The node that is most similar to the template.
     pub(super) witness: Option<TemplateNode>,
-    /// The version of the template's kubelet.
+    /// The version of the new kubelets. Only with kubespray can it differ from the template's.
     pub(super) version: String,
     /// The socket of the template's container runtime, as kubeadm has recorded it.
     pub(super) socket: Option<String>,
@@ -87,7 +87,7 @@ impl JoinContext {
         matches!(self.provisioner, NodeProvisioner::Kubespray(_))
     }
 
-    pub(super) fn choose_kubespray_playbook(&self) -> &'static [&'static str] {
+    pub(super) fn choose_kubespray_playbook(&self) -> kubespray::KubesprayPlaybook {
         if self.is_control_plane {
             kubespray::CONTROL_PLANE
         } else {
@@ -95,10 +95,18 @@ impl JoinContext {
         }
     }
 
+    pub(super) fn parse_version(&self) -> Result<ReleaseVersion, OperationError> {
+        parse_template_version(&self.version)
+    }
+
     /// Checks the step file for faults before anything is changed.
     pub(super) fn check_step_file(&self, state: &ClusterState) -> PlanResult<()> {
         if let NodeProvisioner::Kubespray(checkout) = &self.provisioner {
-            return checkout.check(self.choose_kubespray_playbook(), state);
+            let version = self.parse_version()?;
+            for new_node in &self.new_nodes {
+                checkout.require_version(&self.cx.site, &new_node.host, version, state)?;
+            }
+            return checkout.check(self.choose_kubespray_playbook(), version, state);
         }
         let last = match self.provisioner {
             NodeProvisioner::Kubeadm => "join",
@@ -214,6 +222,14 @@ impl JoinContext {
         })?;
         Ok(format!("https://{}:{}", url_host(&address), self.api_port))
     }
+}
+
+pub(super) fn parse_template_version(version: &str) -> Result<ReleaseVersion, OperationError> {
+    ReleaseVersion::parse(version).ok_or_else(|| {
+        OperationError::new(format!(
+            "the template node reports the invalid kubelet version '{version}'"
+        ))
+    })
 }
 
 /// Returns the socket of the container runtime, as kubeadm has annotated it on the template's Node.

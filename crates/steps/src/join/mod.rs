@@ -16,6 +16,7 @@ mod machine_requirements;
 mod new_machines;
 mod node_names;
 mod node_packages;
+mod node_version;
 mod offline_supply;
 mod plan;
 mod replaced_node;
@@ -27,6 +28,7 @@ mod with_kubespray;
 
 pub use decide::decide;
 pub use join_context::STEP_FILE;
+pub use node_version::WantedVersion;
 pub use replaced_node::{ReplacedNode, state_before_replacement};
 pub use steps::send_programs;
 
@@ -60,6 +62,8 @@ pub struct JoinRequest<'a> {
     pub hosts: &'a [String],
     /// The former state of the node that is replaced. If set, there is only one host.
     pub replaces: Option<&'a ReplacedNode>,
+    /// The version for the nodes, or `None` if that of any template will do.
+    pub version: Option<WantedVersion>,
     pub patience: readiness::ReadyTimeout,
     /// True if the host key is unconfirmed. The machine is then not inspected, and the steps can
     /// only be shown as a plan.

@@ -32,6 +32,9 @@ pub struct ReplacedNode {
     /// The node's InternalIP addresses.
     #[serde(default)]
     addresses: Vec<String>,
+    /// The version that its kubelet has reported, or empty.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub version: String,
     /// The start of the first attempt to replace the node.
     #[serde(default)]
     since: Timestamp,
@@ -84,6 +87,9 @@ pub fn state_before_replacement(
             .flat_map(|object| node::internal_addresses(object).use_with_cross_check())
             .map(str::to_owned)
             .collect(),
+        version: now
+            .and_then(|node| node::parse_kubelet_version(node).ok())
+            .map_or_else(String::new, |version| format!("v{version}")),
         since: state.now(),
     })
 }

@@ -2,14 +2,15 @@
 
 use super::JoinRequest;
 use super::join_context::JoinContext;
+use crate::kubespray::{advise_other_first, require_delegate};
 use crate::route;
 use crate::route::move_endpoint::EndpointMove;
 use kopsrun_facts::api_route::endpoint_change::LeavingControlPlane;
 use kopsrun_facts::node;
-use kopsrun_state::{ClusterState, PlanResult, collect_all};
+use kopsrun_state::{ClusterState, PlanResult};
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::groups;
-use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
+use kopsrun_step_engine::hint::OperatorHint;
 use std::sync::Arc;
 
 const COPY_INSTEAD: &str =
@@ -65,52 +66,31 @@ impl JoinContext {
             );
         }
 
-        // Connect to all hosts: kubespray's facts.yml reads them all anyway.
-        let mut others = groups::control_planes_and_workers(site);
-        others.retain(|other| !hosts.contains(other));
-        let failures = collect_all(
-            others
-                .iter()
-                .map(|other| state.host(other).why_unreachable()),
-        )?;
-        if let Some((silent, _)) = others
-            .iter()
-            .zip(failures)
-            .find(|(_, failure)| failure.is_some())
-        {
-            return refuse(
-                format!(
-                    "kubespray needs all hosts of the inventory, and {silent} can't be reached"
-                ),
-                suggest_command(
-                    "remove it first, also from the inventory",
-                    "kopsrun remove-node",
-                )
-                .value(&silent),
-            );
-        }
-
-        for group in [
-            control_plane_hosts,
-            groups::require_etcd_hosts(site).unwrap_or_default(),
+        // `with_host_last` makes these the first hosts of their groups.
+        let nodes = groups::control_planes_and_workers(site);
+        for (group, members) in [
+            (groups::CONTROL_PLANE[0], control_plane_hosts),
+            (groups::ETCD, groups::etcd_hosts(site)),
         ] {
-            if let Some(first) = group
-                .iter()
-                .find(|other| !hosts.contains(other))
-                .filter(|first| others.contains(*first))
-            {
-                let has_keys = match node::find(site, state.nodes()?, first) {
-                    Some(found) => state.host(first).runs_node(found)?,
-                    None => false,
-                };
-                if !has_keys {
-                    return refuse(
-                        format!(
-                            "kubespray would look for the cluster's keys on {first}, which is an empty machine"
-                        ),
-                        format!("put {first} at the end of its groups").into(),
-                    );
-                }
+            let Some(first) = members.iter().find(|other| !hosts.contains(other)) else {
+                continue;
+            };
+            require_delegate(first, group, state)?;
+            if !nodes.contains(first) {
+                continue;
+            }
+
+            let has_keys = match node::find(site, state.nodes()?, first) {
+                Some(found) => state.host(first).runs_node(found)?,
+                None => false,
+            };
+            if !has_keys {
+                return refuse(
+                    format!(
+                        "kubespray would look for the cluster's keys on {first}, which is an empty machine"
+                    ),
+                    advise_other_first(first, group),
+                );
             }
         }
 

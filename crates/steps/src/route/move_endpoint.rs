@@ -2,6 +2,7 @@
 //! kubeconfigs on all nodes, and in the ConfigMaps that new nodes and kube-proxy read. The step has
 //! no undo, because the new address works as well as the old one did.
 
+use crate::kube_proxy::RESTART_DUE;
 use crate::reconfigure::replace_files::{FileReplacement, RestartCourse};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::ConfigMap;
@@ -26,8 +27,6 @@ const CONFIG_MAPS: [(&str, &str); 3] = [
     ("kube-system", "kube-proxy"),
     ("kube-public", "cluster-info"),
 ];
-/// The annotation on kube-proxy's ConfigMap from its change until the pods have been restarted.
-const RESTART_DUE: &str = "kopsrun.io/restart-due";
 const ROOT_KUBECONFIG: &str = "/root/.kube/config";
 
 /// Returns true if the component reads the kubeconfig at `path`. A kubeconfig that is only named in

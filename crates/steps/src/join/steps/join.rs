@@ -212,7 +212,7 @@ impl JoinContext {
     }
 
     /// Compares the new node with the template, and returns the message about it. Returns `None` if
-    /// the node is the first of its role, or the template's node is gone.
+    /// the node is the first of its role or its version, or the template's node is gone.
     async fn compare_with_template(
         &self,
         new_node: &NewNode,
@@ -221,7 +221,9 @@ impl JoinContext {
         let host = new_node.host.as_str();
         let peer = self.peer.host.as_str();
         let template = match self.cx.kube().await?.node(&self.peer.identity.name).await? {
-            Some(template) if self.peer.has_same_role => template,
+            Some(template) if self.peer.has_same_role && self.peer.version == self.version => {
+                template
+            }
             _ => return Ok(None),
         };
 

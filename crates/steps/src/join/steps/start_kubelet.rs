@@ -3,7 +3,6 @@
 
 use super::prove_machine::PROVEN;
 use crate::join::join_context::{JoinContext, NewNode, PAUSE};
-use crate::kubespray;
 use crate::maintenance_cordon::is_joining;
 use crate::provisioner::NodeProvisioner;
 use jiff::SignedDuration;
@@ -24,7 +23,6 @@ use kopsrun_facts::urls::is_local;
 use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::host_files;
 use kopsrun_step_engine::step::StepDefinition;
-use kopsrun_step_engine::tagged_playbook::vars;
 use kopsrun_step_engine::{OperationError, SharedStep, StepCheck};
 use serde_json::json;
 use std::sync::Arc;
@@ -137,16 +135,11 @@ impl JoinContext {
                     .await?;
             }
             NodeProvisioner::Kubespray(kubespray) => {
-                let cx = &self
-                    .cx
-                    .with_site(kubespray::with_host_last(&self.cx.site, &new_node.host)?);
                 let playbook = self.choose_kubespray_playbook();
-                // kubespray would otherwise issue all etcd certificates again, with a script that
-                // only a run without --limit installs.
-                let all = || vars([("force_etcd_cert_refresh", json!(false))]);
-                kubespray.run(kubespray::FACTS, None, all(), cx).await?;
-                let host = Some(new_node.host.as_str());
-                kubespray.run(playbook, host, all(), cx).await?;
+                let version = self.parse_version()?;
+                kubespray
+                    .join(&self.cx, version, playbook, &new_node.host)
+                    .await?;
             }
         }
         Ok(())
