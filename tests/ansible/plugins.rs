@@ -144,11 +144,3 @@ fn the_missing_collection_of_a_module_is_named() {
         assert_names_collection(&format!("{module}: {{path: x}}"), "community.crypto");
     }
 }
-
-#[test]
-fn the_missing_collection_of_a_filter_is_named() {
-    for filter in ["community.crypto.to_serial", "to_serial"] {
-        let task = format!("debug: msg={{{{ 1 | {filter} }}}}");
-        assert_names_collection(&task, "community.crypto");
-    }
-}

@@ -4,6 +4,7 @@
 
 mod ansible;
 mod bcrypt;
+mod certificates;
 mod dicts;
 mod encoding;
 mod fact_diff;
@@ -43,7 +44,7 @@ pub use regex::{CompiledPattern, RegexFlags};
 use super::eval::args::CallArgs;
 use super::eval::{EvalResult, TemplateInterpreter};
 use super::{TemplateError, plugins};
-use crate::python_plugins::{PluginKind, install_collection_hint};
+use crate::python_plugins::PluginKind;
 use crate::value::{OperatorText, Value, ValueError};
 use host::suggestions::nearest;
 use std::collections::HashMap;
@@ -69,8 +70,9 @@ const fn filter(
     FilterEntry { name, run, example }
 }
 
-const TABLES: [&[FilterEntry]; 27] = [
+const TABLES: [&[FilterEntry]; 28] = [
     ansible::FILTERS,
+    certificates::FILTERS,
     dicts::FILTERS,
     encoding::FILTERS,
     fact_diff::FILTERS,
@@ -145,6 +147,14 @@ pub const REFUSED: &[(&str, &str)] = &[
         "Use `union`, `difference` and `intersect`.",
     ),
     ("validate", "Use `validate_argument_spec` and `assert`."),
+    ("gpg_fingerprint", "Use `gpg --show-keys` in a task."),
+    ("openssl_csr_info", "Use `openssl req` in a task."),
+    ("openssl_privatekey_info", "Use `openssl pkey` in a task."),
+    (
+        "openssl_publickey_info",
+        "Use `openssl pkey -pubin` in a task.",
+    ),
+    ("x509_crl_info", "Use `openssl crl` in a task."),
     (
         "parse_cli",
         "It parses the output of network devices, which kopsrun does not manage.",
@@ -181,19 +191,6 @@ pub const REFUSED: &[(&str, &str)] = &[
         "vlan_parser",
         "It is for network devices, which kopsrun does not manage.",
     ),
-];
-
-/// The filters of community.crypto, which run as Python plugins.
-const CRYPTO_FILTERS: [&str; 9] = [
-    "gpg_fingerprint",
-    "openssl_csr_info",
-    "openssl_privatekey_info",
-    "openssl_publickey_info",
-    "parse_serial",
-    "split_pem",
-    "to_serial",
-    "x509_certificate_info",
-    "x509_crl_info",
 ];
 
 /// Collections whose names may stand before a filter's or test's own.
@@ -242,13 +239,6 @@ pub fn problem(name: &str) -> Option<TemplateError> {
         return None;
     }
     let own = short_name(name);
-    if CRYPTO_FILTERS.contains(&own) {
-        let mut error = TemplateError::new(format!("the filter '{name}' is not built in"));
-        if own == name {
-            error = error.hint(format!("Write its full name: community.crypto.{name}"));
-        }
-        return Some(error.hint(install_collection_hint("community.crypto")));
-    }
     if let Some((_, advice)) = REFUSED.iter().find(|(refused, _)| *refused == own) {
         return Some(
             TemplateError::new(format!("the filter '{name}' isn't supported")).hint(*advice),
