@@ -11,6 +11,7 @@ mod cluster_etcd;
 mod command_line;
 mod completion;
 mod connection;
+mod dynamic_groups;
 mod elections;
 mod hints;
 mod hostile_answers;

@@ -77,6 +77,8 @@ pub(super) struct TaskSection {
     pub rescuable: bool,
     /// An always section around runs whatever happens.
     pub always: bool,
+    /// These are the tasks of a rescue section.
+    pub in_rescue: bool,
 }
 
 impl PlayBatch {
@@ -441,12 +443,14 @@ impl PlayBatch {
                     }
                     other => {
                         let targets = to.as_ref().map_or(receivers, std::slice::from_ref);
+                        self.note_origin(&other, task, section);
                         self.apply(other, targets, &host)
                             .map_err(|fault| StopReason::Fault(fault.at(&task.place)))?;
                     }
                 }
             }
             if let Some(register) = &task.register {
+                lock(&self.run.store.origins).add_result(register);
                 let value = super::invocation::without_invocation(done.to_value());
                 for receiver in receivers {
                     self.run
@@ -499,7 +503,7 @@ impl PlayBatch {
                     }
                 }
             }
-            TaskEffect::GroupBy { group, parents } => {
+            TaskEffect::GroupBy { group, parents, .. } => {
                 let store = &self.run.store;
                 store.group_by(&group, &parents, own)?;
                 for other in self.run.other_members(&group, own) {

@@ -44,7 +44,11 @@ impl PlayBatch {
                 self.roster.set(host, HostState::Active);
                 self.run.recap.clear_failure(host);
             }
-            self.items(&block.rescue, &failed, rescuing).await?;
+            let rescue = TaskSection {
+                in_rescue: true,
+                ..rescuing
+            };
+            self.items(&block.rescue, &failed, rescue).await?;
         }
         if self.is_over_limit() && !was_over_limit {
             // A rescue doesn't take back the end of the play.

@@ -2,6 +2,7 @@
 
 use super::keywords::as_text;
 use super::module_call::ModuleCall;
+use super::written_names::list_identifiers;
 use kopsrun_language::source_location::Diagnostic;
 use kopsrun_language::value::Value;
 use kopsrun_safe_types::foreign::is_fetched;
@@ -127,7 +128,7 @@ impl ModuleCall<'_> {
         let (mut count, mut visited) = (0, HashSet::new());
         while let Some(text) = open.pop() {
             count += text.matches("..").count();
-            let names = text.split(|c: char| !c.is_alphanumeric() && c != '_');
+            let names = list_identifiers(&text);
             for name in names.filter(|name| visited.insert(name.to_string())) {
                 // Operations pass the operator's paths on as extra variables, which are data.
                 let is_written = |value: &Value| {

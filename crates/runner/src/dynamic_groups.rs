@@ -2,8 +2,12 @@
 //!
 //! In Ansible it then has the hosts inside of the limit only, and a playbook that lists the members of its cluster by it writes files
 //! that lack the others (kubespray's `k8s_cluster`). Only where facts are cached: without them those hosts are unknown anyway.
+//!
+//! A group that follows from the results of tasks is never remembered: it is a list of work for one run, such as the hosts that
+//! lack a certificate.
 
 use super::facts::write;
+use super::result_origins::ResultOrigins;
 use super::run::PlaybookRun;
 use super::run_state::lock;
 use kopsrun_language::inventory::{HostName, UnknownNamePolicy};
@@ -60,13 +64,13 @@ impl GroupMembers {
     }
 
     /// Write down what this run has made; groups that it didn't make stay as they were.
-    fn save(&self) -> std::io::Result<()> {
-        let now = lock(&self.now);
-        if now.is_empty() {
+    fn save(&self, origins: &ResultOrigins) -> std::io::Result<()> {
+        let mut all = self.before.clone();
+        all.extend(lock(&self.now).clone());
+        all.retain(|group, _| !origins.is_result(group));
+        if all == self.before {
             return Ok(());
         }
-        let mut all = self.before.clone();
-        all.extend(now.clone());
         let dir = self.file.parent().unwrap_or(Path::new("."));
         write(dir, &self.file, json!(all).to_string().as_bytes())
     }
@@ -95,6 +99,9 @@ impl PlaybookRun {
             let cache = self.request.facts.cache.as_ref()?;
             Some(GroupMembers::read(cache, self.excluded_hosts()))
         });
+        if lock(&self.store.origins).is_result(group) {
+            return Vec::new();
+        }
         members
             .as_ref()
             .map_or_else(Vec::new, |members| members.record_join(group, host))
@@ -102,7 +109,7 @@ impl PlaybookRun {
 
     pub(super) fn remember_members(&self) {
         if let Some(Some(members)) = self.members.get()
-            && let Err(error) = members.save()
+            && let Err(error) = members.save(&lock(&self.store.origins))
         {
             self.warn(&format!("group memberships can't be saved: {error}"));
         }
@@ -121,7 +128,7 @@ mod tests {
         for host in ["a", "b", "c"] {
             assert!(all.record_join("k8s_cluster", host).is_empty());
         }
-        all.save().expect("saved");
+        all.save(&ResultOrigins::default()).expect("saved");
         // Only `a` is inside; `gone` was never a member.
         let outside = ["b", "c", "gone"].map(str::to_owned).into();
         let limited = GroupMembers::read(dir.path(), outside);
@@ -135,7 +142,7 @@ mod tests {
             limited.record_join("k8s_cluster", "a").is_empty()
                 && limited.record_join("other", "a").is_empty()
         );
-        limited.save().expect("saved");
+        limited.save(&ResultOrigins::default()).expect("saved");
         let again = GroupMembers::read(dir.path(), BTreeSet::new());
         assert_eq!(again.before["k8s_cluster"].len(), 3);
     }

@@ -167,6 +167,7 @@ impl PlayBatch {
         let section = TaskSection {
             rescuable: false,
             always: section.always || section.rescuable,
+            ..section
         };
         for host in hosts {
             self.mark_notifications(host);

@@ -184,7 +184,7 @@ impl PlayBatch {
     /// The items of an include, with what they inherit.
     fn load(
         self: &Arc<Self>,
-        task: &Task,
+        task: &Arc<Task>,
         include: &DynamicInclude,
     ) -> Result<Vec<TaskListItem>, Vec<Diagnostic>> {
         let outer = task.frame.parent.as_ref().unwrap_or(&task.frame);
@@ -209,6 +209,7 @@ impl PlayBatch {
                 parent: Some(Arc::clone(outer)),
                 search: Arc::clone(&task.frame.search),
                 includes,
+                included_by: Some(Arc::clone(task)),
                 ..InheritanceFrame::empty()
             })
         };

@@ -53,6 +53,7 @@ mod program_actions;
 mod prompt;
 mod report;
 mod request;
+mod result_origins;
 mod retry;
 mod run;
 mod run_state;
@@ -63,6 +64,7 @@ mod tags;
 mod task_result;
 mod task_variables;
 mod transport;
+mod written_names;
 
 pub use list::{PlayListing, PlaybookListing, TaskListing, lint, list};
 pub use prepare::check;

@@ -1,5 +1,6 @@
 //! What a run knows of hosts: the inventory as it is now, and what was learned of each host.
 
+use super::result_origins::ResultOrigins;
 use indexmap::IndexMap;
 use kopsrun_language::inventory::{HostName, Inventory, InventoryVars};
 use kopsrun_language::source_location::Diagnostic;
@@ -19,6 +20,7 @@ pub(super) struct SharedRunState {
     changing: Mutex<()>,
     /// What the run added to the inventory, in order.
     added: Mutex<Vec<AddedHost>>,
+    pub(super) origins: Mutex<ResultOrigins>,
     /// A play had a host.
     pub(super) matched_hosts: AtomicBool,
 }
@@ -77,6 +79,7 @@ impl SharedRunState {
             learned: Mutex::default(),
             changing: Mutex::default(),
             added: Mutex::default(),
+            origins: Mutex::default(),
             matched_hosts: AtomicBool::new(false),
         }
     }

@@ -50,6 +50,8 @@ pub(super) enum TaskEffect {
     GroupBy {
         group: String,
         parents: Vec<String>,
+        /// The result of a task may have decided that the host joins.
+        follows_result: bool,
     },
     Include(DynamicInclude),
 }

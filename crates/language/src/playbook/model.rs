@@ -284,6 +284,8 @@ pub struct InheritanceFrame {
     pub includes: Arc<[PathBuf]>,
     /// A block with a `rescue:`: what fails inside is dealt with.
     pub rescued: bool,
+    /// The dynamic include that has loaded what is inside.
+    pub included_by: Option<Arc<Task>>,
 }
 
 impl InheritanceFrame {
@@ -297,6 +299,7 @@ impl InheritanceFrame {
             search: Arc::from([]),
             includes: Arc::from([]),
             rescued: false,
+            included_by: None,
         }
     }
 

@@ -86,6 +86,7 @@ impl TaskContext {
             search: Arc::clone(&frame.search),
             includes: Arc::clone(&frame.includes),
             rescued: frame.rescued,
+            included_by: None,
         })
     }
 

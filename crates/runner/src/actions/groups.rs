@@ -1,6 +1,7 @@
 //! `add_host` and `group_by`: hosts and groups that exist from here on.
 
 use crate::module_call::ModuleCall;
+use crate::run_state::lock;
 use crate::task_result::{TaskEffect, TaskProblem, TaskResult};
 use kopsrun_language::inventory::{names, split_port};
 use kopsrun_language::source_location::Diagnostic;
@@ -96,8 +97,15 @@ pub(super) fn group_by(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem>
     }
     let store = &call.attempt.batch.run.store;
     let changed = store.would_join(&group, &parents, call.host());
+    let attempt = &call.attempt;
+    let follows_result =
+        lock(&store.origins).depends_on_result(&attempt.batch.play, &attempt.task, call.templar);
     Ok(TaskResult::changed(changed)
         .with("add_group", group.as_str())
         .with("parent_groups", parents.clone())
-        .effect(TaskEffect::GroupBy { group, parents }))
+        .effect(TaskEffect::GroupBy {
+            group,
+            parents,
+            follows_result,
+        }))
 }

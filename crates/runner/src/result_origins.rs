@@ -1,0 +1,132 @@
+//! Which variables and groups of a run follow from the results of its tasks.
+//!
+//! The answer comes from the names that a task and its variables mention, not from what was
+//! evaluated: a condition that stops early on one host may reach a result on another.
+
+use super::batch::{PlayBatch, TaskSection};
+use super::run_state::lock;
+use super::task_result::TaskEffect;
+use super::written_names::{list_identifiers, visit_leaves};
+use kopsrun_language::playbook::{Play, Task};
+use kopsrun_language::template::Templar;
+use kopsrun_language::value::Value;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+/// These name all groups, whichever of them an expression asks for.
+const GROUP_LISTS: [&str; 2] = ["groups", "group_names"];
+
+#[derive(Default)]
+pub(super) struct ResultOrigins {
+    /// Registered variables, and the variables and groups that are known to follow from results.
+    results: HashSet<String>,
+    /// The tasks that have set each variable, by their ids.
+    setters: HashMap<String, HashMap<u64, Arc<Task>>>,
+}
+
+impl ResultOrigins {
+    pub(super) fn add_result(&mut self, name: &str) {
+        if !self.results.contains(name) {
+            self.results.insert(name.to_owned());
+        }
+    }
+
+    pub(super) fn is_result(&self, name: &str) -> bool {
+        self.results.contains(name)
+    }
+
+    fn add_setter(&mut self, name: &str, task: &Arc<Task>) {
+        let tasks = self.setters.entry(name.to_owned()).or_default();
+        tasks.entry(task.id).or_insert_with(|| Arc::clone(task));
+    }
+
+    /// Returns true if a result may decide where `task` runs, or with which arguments. `templar`
+    /// has the variables of that task.
+    pub(super) fn depends_on_result(&self, play: &Play, task: &Task, templar: &Templar) -> bool {
+        let mut pending = list_inputs(task);
+        add_names(&play.hosts.value, &mut pending);
+
+        let mut visited = HashSet::new();
+        while let Some(name) = pending.pop() {
+            if self.results.contains(&name) {
+                return true;
+            }
+            if GROUP_LISTS.contains(&name.as_str()) || !visited.insert(name.clone()) {
+                continue;
+            }
+
+            if let Some(setters) = self.setters.get(&name) {
+                pending.extend(setters.values().flat_map(|setter| list_inputs(setter)));
+            }
+            if let Some(definition) = templar.raw_variable(&name) {
+                add_names(&definition, &mut pending);
+            }
+        }
+        false
+    }
+}
+
+impl PlayBatch {
+    /// Notes where the variables or the group of an effect come from.
+    pub(super) fn note_origin(&self, effect: &TaskEffect, task: &Arc<Task>, section: TaskSection) {
+        // Only a change leads to a handler, and only a failure to a rescue section.
+        let is_reaction = task.handler || section.in_rescue;
+        let mut origins = lock(&self.run.store.origins);
+        match effect {
+            TaskEffect::Set(vars) | TaskEffect::Included(vars) => {
+                for name in vars.keys() {
+                    if is_reaction {
+                        origins.add_result(name);
+                    } else {
+                        origins.add_setter(name, task);
+                    }
+                }
+            }
+            TaskEffect::GroupBy {
+                group,
+                parents,
+                follows_result,
+            } if is_reaction || *follows_result => {
+                let groups = parents.iter().chain([group]);
+                groups
+                    .filter(|name| *name != "all")
+                    .for_each(|name| origins.add_result(name));
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Returns the names in a task's arguments, variables, loop and conditions, and in those of the
+/// includes that lead to it.
+fn list_inputs(task: &Task) -> Vec<String> {
+    let includes = task
+        .frame
+        .chain()
+        .filter_map(|frame| frame.included_by.as_deref());
+    let mut names = Vec::new();
+    for task in includes.chain([task]) {
+        let args = &task.args;
+        let inputs = (args.map.values())
+            .chain(&args.free_form)
+            .chain(&args.whole)
+            .chain(task.frame.keywords.vars.values())
+            .chain(task.looping.iter().map(|looping| &looping.terms))
+            .chain(task.frame.conditions());
+        for input in inputs {
+            add_names(&input.value, &mut names);
+        }
+    }
+    names
+}
+
+/// Adds the names in the texts of a value. Data, such as a fact, names nothing.
+fn add_names(value: &Value, names: &mut Vec<String>) {
+    visit_leaves(value, &mut |leaf| {
+        if let Value::Str(text) = leaf
+            && text.trusted
+        {
+            names.extend(list_identifiers(&text.text).map(str::to_owned));
+        }
+    });
+}
