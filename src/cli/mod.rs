@@ -7,7 +7,6 @@
 )]
 
 pub(crate) mod ansible_argv;
-mod ansible_release;
 pub(crate) mod backup_stores;
 mod child_options;
 pub(crate) mod command_line;
@@ -33,6 +32,7 @@ pub(crate) mod operation_args;
 pub(crate) mod output_file;
 pub(crate) mod output_settings;
 pub(crate) mod plan_args;
+pub(crate) mod playbook_request;
 pub(crate) mod profile;
 pub(crate) mod prompt;
 pub(crate) mod python_callbacks;

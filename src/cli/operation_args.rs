@@ -6,12 +6,12 @@ use super::child_options::{ChildOptions, OptionWords};
 use super::connection_pool;
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
+use super::playbook_request;
 use super::run_record;
 use super::shared_args::{BecomeArgs, ConnectionArgs, HostArgs, RecordArgs};
 use super::warnings;
 use crate::backup::{DecryptionKeys, SetDirectory, encryption};
 use crate::cli::inventory_scope::InventoryHostVars;
-use crate::cluster_actions::ClusterActions;
 use crate::connection::{ConnectionPool, ConnectionTarget};
 use crate::journal::{RecordedRun, RunMeta};
 use crate::language::inventory::{Inventory, InventoryVars};
@@ -25,10 +25,11 @@ use crate::step_engine::cluster_site::{
 };
 use crate::step_engine::host_variables::HostVariables;
 use crate::step_engine::playbook_path::{self, StepFiles};
-use crate::step_engine::{OperationError, RunContext, RunMode, groups};
+use crate::step_engine::{OperationError, RunContext, RunMode, cluster_facts, groups};
 use clap::Args;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
+use tokio_util::sync::CancellationToken;
 
 /// What every operation takes.
 #[derive(Debug, Clone, Args)]
@@ -240,13 +241,14 @@ impl OperationArgs {
         context: &CommandContext,
     ) -> Result<ClusterSite, CliFailure> {
         let pool = connection_pool::pool(&self.connection, context)?;
-        let become_settings = context.escalation(&self.connection, &self.escalation)?;
-        let connection = self.connection.connection.clone();
-        let variables = RenderedVariables::new(&inventory, connection, context);
-        let make_lookups =
-            variables.lookup_maker(&pool, self.connection.user.clone(), become_settings.clone());
+        let request = self.request(&inventory, &cluster, context)?;
+        let variables = RenderedVariables::new(&request);
+        let make_lookups = variables.lookup_maker(
+            &pool,
+            self.connection.user.clone(),
+            request.escalate.clone(),
+        );
         let lookups = make_lookups(&inventory);
-        let request = self.request(&inventory, become_settings, context);
 
         let reach = |host: &str| {
             if !inventory.has_host(host) {
@@ -305,27 +307,22 @@ impl OperationArgs {
         Ok(site)
     }
 
+    /// Builds the request from which those of kubespray, hooks and step files are made.
     fn request(
         &self,
         inventory: &Arc<Inventory>,
-        escalate: BecomeSettings,
+        cluster: &str,
         context: &CommandContext,
-    ) -> PlaybookRequest {
-        let mut request =
-            PlaybookRequest::new(PlaySource::Playbooks(Vec::new()), Arc::clone(inventory));
-        request.forks = Some(context.forks(self.connection.forks));
-        request.escalate = escalate;
-        request.actions = Some(Arc::new(ClusterActions {
-            state: context.state(),
-        }));
-        request.remote_user.clone_from(&self.connection.user);
-        request.connection.clone_from(&self.connection.connection);
-        request.facts.cache = Some(context.state().join("facts"));
-        request.verbosity = context.verbosity;
-        request.environment = Arc::clone(&context.environment);
-        request.working_directory.clone_from(&context.directory);
-        request.cancel = context.cancel.clone();
-        request
+    ) -> Result<PlaybookRequest, CliFailure> {
+        let mut request = playbook_request::build_runnable(
+            PlaySource::Playbooks(Vec::new()),
+            Arc::clone(inventory),
+            &self.connection,
+            &self.escalation,
+            context,
+        )?;
+        request.facts.cache = Some(cluster_facts::directory(&context.state(), cluster));
+        Ok(request)
     }
 
     /// Returns a key made of the inventory's paths. It identifies the cluster if its hosts can't.
@@ -397,20 +394,15 @@ struct RenderedVariables {
 }
 
 impl RenderedVariables {
-    fn new(
-        inventory: &Arc<Inventory>,
-        connection: Option<String>,
-        context: &CommandContext,
-    ) -> Self {
-        let settings = TemplateSettings {
-            playbook_dir: context.directory.clone(),
-            environment: Arc::clone(&context.environment),
-            ..TemplateSettings::default()
-        };
+    /// Renders as step files do, so that both see the same values.
+    fn new(request: &PlaybookRequest) -> Self {
+        let mut request = request.clone().with_default_settings();
+        // An undo reads variables too, after the operator has stopped the run.
+        request.cancel = CancellationToken::new();
         Self {
-            inventory: Arc::clone(inventory),
-            connection,
-            settings: Arc::new(settings),
+            settings: request.template_settings(),
+            inventory: request.inventory,
+            connection: request.connection,
         }
     }
 

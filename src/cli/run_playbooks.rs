@@ -1,159 +1,25 @@
-//! Code that `play` and `exec` share: it fills a request, runs it with a run record, and returns
-//! Ansible's exit codes.
+//! Code that `play` and `exec` share: it runs a request with a run record, and returns Ansible's
+//! exit codes.
 
 use super::connection_pool;
 use super::context::CommandContext;
 use super::etcd_fact_cache;
-use super::extra_vars;
 use super::failure::{CliFailure, ExitKind};
-use super::output_settings;
 use super::profile::{self, ProfileFormat};
-use super::run_programs;
 use super::run_record;
-use super::shared_args::{BecomeArgs, ConnectionArgs, RunArgs};
+use super::shared_args::ConnectionArgs;
 use super::warnings;
-use crate::cluster_actions::ClusterActions;
 use crate::journal::{self, EventSink, RunEnd, RunEvent};
 use crate::language::inventory::{Inventory, UnknownNamePolicy};
-use crate::language::semantics::AnsibleSemantics;
 use crate::language::source_location::DiagnosticCause;
-use crate::language::value::Value;
 use crate::runner::profile::RunProfile;
 use crate::runner::{
-    self, FactSettings, GatheringPolicy, OptionalEvents, PlayError, PlaySource, PlaybookRequest,
-    PlaybookSummary, PromptAnswerer, SshTransport,
+    self, FactSettings, GatheringPolicy, PlayError, PlaybookRequest, PlaybookSummary, SshTransport,
 };
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Fills `request` with the options and settings that all runs share.
-pub(crate) fn fill(
-    request: &mut PlaybookRequest,
-    run: &RunArgs,
-    connection: &ConnectionArgs,
-    escalation: &BecomeArgs,
-    context: &CommandContext,
-) -> Result<(), CliFailure> {
-    fill_for_reading(request, &run.extra_vars, context)?;
-    request.actions = Some(Arc::new(ClusterActions {
-        state: context.state(),
-    }));
-    request.check = run.check;
-    request.diff = run.diff || context.config.flag("DIFF_ALWAYS");
-    request.forks = Some(context.forks(connection.forks));
-    request.escalate = context.escalation(connection, escalation)?;
-
-    let user = connection.user.clone();
-    request.remote_user = user.or_else(|| context.config.given_value("DEFAULT_REMOTE_USER"));
-    let kind = connection.connection.clone();
-    request.connection = kind.or_else(|| context.config.given_value("DEFAULT_TRANSPORT"));
-    request.facts = facts(context);
-    request.verbosity = context.verbosity;
-
-    // An unknown callback doesn't matter for a listing. A run refuses it later.
-    let output = output_settings::settings(context)
-        .unwrap_or_else(|_| output_settings::for_operations(context));
-    request.tell = OptionalEvents {
-        starts: output.show_per_host_start,
-        arguments: output.display_args || output.junit.is_some(),
-    };
-
-    request.command = Some(run_programs::shell());
-    request.asker = context
-        .interactive
-        .then(|| Arc::new(TerminalAnswerer) as Arc<dyn PromptAnswerer>);
-    request.cancel = context.cancel.clone();
-    Ok(())
-}
-
-/// Fills `request` with the options and settings that are needed to read playbooks.
-pub(crate) fn fill_for_reading(
-    request: &mut PlaybookRequest,
-    extra_vars: &[String],
-    context: &CommandContext,
-) -> Result<(), CliFailure> {
-    extensions(context)?;
-    warn_of_ignored_settings(context);
-
-    request.extra_vars = extra_vars::parse(extra_vars, context)?;
-    request.vault = context.keyring();
-    request.roles_path = roles_path(context);
-    request.collections_path = collections_path(context);
-
-    let ansible = context.ansible();
-    if !matches!(request.source, PlaySource::Playbooks(_)) {
-        ansible.plugins.add_collections(&context.directory);
-    }
-    request.ansible = Some(Arc::clone(ansible));
-
-    request.semantics = super::ansible_release::semantics(request, context);
-    request.older_release = super::ansible_release::older_release(request, context);
-    let is_219 = request.semantics == AnsibleSemantics::Core219;
-    request.native = is_219 || context.config.flag("DEFAULT_JINJA2_NATIVE");
-    request.private_role_vars = context.config.given_flag("DEFAULT_PRIVATE_ROLE_VARS");
-    request.merge_hashes = context.merge_hashes();
-    request.config_file.clone_from(&context.config.file);
-
-    let mut settings = context.config.values();
-    if is_219 {
-        // ansible-core 2.19 has a different default for the first setting, and ignores the others.
-        let broken = context.config.given_flag("ALLOW_BROKEN_CONDITIONALS");
-        for (name, value) in [
-            (
-                "ALLOW_BROKEN_CONDITIONALS",
-                Value::Bool(broken == Some(true)),
-            ),
-            ("DEFAULT_UNDEFINED_VAR_BEHAVIOR", Value::Bool(true)),
-            ("DEFAULT_NULL_REPRESENTATION", Value::None),
-        ] {
-            settings.insert(name.to_owned(), value);
-        }
-    }
-    request.config = Arc::new(settings);
-
-    request.environment = Arc::clone(&context.environment);
-    request.working_directory.clone_from(&context.directory);
-    Ok(())
-}
-
-/// Warns about each ignored setting that would change Ansible's behaviour.
-fn warn_of_ignored_settings(context: &CommandContext) {
-    let config = &context.config;
-    for ignored in &config.ignored {
-        if config.changes_meaning(ignored) {
-            let name = &ignored.name;
-            let origin = &ignored.origin;
-            let reason = ignored.reason.unwrap_or_default();
-            warnings::show(&format!("{name} ({origin}) is ignored. {reason}"), context);
-        }
-    }
-}
-
-/// The Jinja2 extensions that are always enabled.
-const EXTENSIONS: [&str; 4] = [
-    "jinja2.ext.do",
-    "jinja2.ext.loopcontrols",
-    "jinja2.ext.with_",
-    "jinja2.ext.autoescape",
-];
-
-/// Refuses configured Jinja2 extensions that kopsrun doesn't support.
-fn extensions(context: &CommandContext) -> Result<(), CliFailure> {
-    let named = context.config.list("DEFAULT_JINJA2_EXTENSIONS");
-    let unknown = named
-        .iter()
-        .find(|name| !EXTENSIONS.contains(&name.as_str()));
-    match unknown {
-        None => Ok(()),
-        Some(name) => Err(CliFailure::new(
-            ExitKind::Usage,
-            format!("jinja2_extensions: {name} isn't supported"),
-        )
-        .hint("only jinja2.ext.do and jinja2.ext.loopcontrols are supported, and they are always enabled")),
-    }
-}
 
 /// Handles the warnings about patterns that match no host, as the setting `host_pattern_mismatch`
 /// specifies: ignores them, shows them, or fails.
@@ -167,11 +33,6 @@ fn mismatch(warnings: &[String], context: &CommandContext) -> Result<(), CliFail
         }
     }
     Ok(())
-}
-
-/// Returns the directories that are searched for roles after those next to the playbook.
-fn roles_path(context: &CommandContext) -> Vec<PathBuf> {
-    context.config.paths("DEFAULT_ROLES_PATH")
 }
 
 /// Returns the directories that are searched for collections after those next to the playbook.
@@ -407,17 +268,4 @@ pub(crate) fn some_hosts(
         return Err(failure);
     }
     Ok(())
-}
-
-/// Reads the answers to a playbook's prompts from the terminal.
-struct TerminalAnswerer;
-
-impl PromptAnswerer for TerminalAnswerer {
-    fn read_answer(&self, question: &str, echo: bool) -> io::Result<String> {
-        if echo {
-            super::prompt::ask_line(question)
-        } else {
-            super::prompt::ask_hidden(question)
-        }
-    }
 }

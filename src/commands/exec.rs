@@ -2,13 +2,14 @@
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
+use crate::cli::playbook_request;
 use crate::cli::profile::ProfileFormat;
 use crate::cli::run_playbooks;
 use crate::cli::run_record;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::shared_args::{BecomeArgs, ConnectionArgs, HostArgs, RecordArgs, RunArgs};
 use crate::language::inventory::UnknownNamePolicy;
-use crate::runner::{PlaySource, PlaybookRequest};
+use crate::runner::PlaySource;
 use clap::Args;
 
 const EXAMPLES: &str = "\
@@ -103,15 +104,15 @@ pub(super) fn run(args: &ExecArgs, context: &CommandContext) -> Result<u8, CliFa
         module: args.module.clone(),
         args: args.module_arguments(),
     };
-    let mut request = PlaybookRequest::new(task, inventory);
-    request.limit.clone_from(&args.hosts.limit);
-    run_playbooks::fill(
-        &mut request,
-        &args.run,
+    let mut request = playbook_request::build_runnable(
+        task,
+        inventory,
         &args.connection,
         &args.escalation,
         context,
     )?;
+    playbook_request::add_run_options(&mut request, &args.run, context)?;
+    request.limit.clone_from(&args.hosts.limit);
 
     let record = run_record::create(
         "exec",

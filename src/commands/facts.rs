@@ -4,6 +4,7 @@ use crate::cli::connection_pool;
 use crate::cli::context::CommandContext;
 use crate::cli::etcd_fact_cache;
 use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::playbook_request;
 use crate::cli::run_playbooks;
 use crate::cli::run_record;
 use crate::cli::shared_args::{
@@ -13,7 +14,7 @@ use crate::journal::EventSink;
 use crate::language::inventory::UnknownNamePolicy;
 use crate::output::table::TextTable;
 use crate::runner::facts::{self, FactCache};
-use crate::runner::{PlaySource, PlaybookRequest, SshTransport};
+use crate::runner::{PlaySource, SshTransport};
 use crate::step_engine::hint::suggest_command;
 use clap::Args;
 use std::path::PathBuf;
@@ -162,15 +163,15 @@ fn gather(pattern: &str, args: &FactsArgs, context: &CommandContext) -> Result<u
         UnknownNamePolicy::Fault,
     )?;
 
-    let mut request = PlaybookRequest::new(PlaySource::Playbooks(Vec::new()), inventory);
-    request.limit.clone_from(&args.hosts.limit);
-    run_playbooks::fill(
-        &mut request,
-        &args.run,
+    let mut request = playbook_request::build_runnable(
+        PlaySource::Playbooks(Vec::new()),
+        inventory,
         &args.connection,
         &args.escalation,
         context,
     )?;
+    playbook_request::add_run_options(&mut request, &args.run, context)?;
+    request.limit.clone_from(&args.hosts.limit);
     request.facts.cache = Some(folder(context));
 
     let pool = connection_pool::pool(&args.connection, context)?;

@@ -3,13 +3,13 @@
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::shared_args::{HostArgs, OutputFormat};
-use crate::cli::{confine, output_file, run_playbooks};
+use crate::cli::{confine, extra_vars, output_file, playbook_request};
 use crate::language::lint::{LintFinding, LintLevel, LintRule, RULES};
 use crate::language::source_location::{Diagnostic, SourceLocation};
 use crate::language::yaml;
 use crate::output::snippet;
 use crate::output::table::TextTable;
-use crate::runner::{PlaySource, PlaybookRequest, lint};
+use crate::runner::{PlaySource, lint};
 use crate::step_engine::hint::suggest_command;
 use clap::Args;
 use serde_json::{Value, json};
@@ -119,8 +119,9 @@ fn find_and_print(
         context.whole_inventory(&args.hosts)?
     };
     context.add_playbook_dirs(&args.playbooks);
-    let mut request = PlaybookRequest::new(source, inventory);
-    run_playbooks::fill_for_reading(&mut request, &args.extra_vars, context)?;
+    playbook_request::check_settings(context)?;
+    let mut request = playbook_request::build(source, inventory, context);
+    request.extra_vars = extra_vars::parse(&args.extra_vars, context)?;
 
     let mut findings = lint(&request);
     let skip = [args.skip.clone(), configured_skip_list(context)?].concat();

@@ -3,6 +3,7 @@
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::list_tasks;
+use crate::cli::playbook_request;
 use crate::cli::profile::ProfileFormat;
 use crate::cli::python_callbacks::PythonCallbacks;
 use crate::cli::run_playbooks;
@@ -111,7 +112,14 @@ impl PlaybookArgs {
             .iter()
             .map(|path| context.path(path))
             .collect();
-        let mut request = PlaybookRequest::new(PlaySource::Playbooks(playbooks), inventory);
+        let mut request = playbook_request::build_runnable(
+            PlaySource::Playbooks(playbooks),
+            inventory,
+            &self.connection,
+            &self.escalation,
+            context,
+        )?;
+        playbook_request::add_run_options(&mut request, &self.run, context)?;
         request.limit.clone_from(&self.hosts.limit);
 
         let config = &context.config;
@@ -120,20 +128,15 @@ impl PlaybookArgs {
         request.skip_tags = config.list("TAGS_SKIP");
         request.skip_tags.extend(self.skip_tags.iter().cloned());
         request.start_at.clone_from(&self.start_at);
-        request.force_handlers = self.force_handlers || config.flag("DEFAULT_FORCE_HANDLERS");
+        request.force_handlers |= self.force_handlers;
 
-        run_playbooks::fill(
-            &mut request,
-            &self.run,
-            &self.connection,
-            &self.escalation,
-            context,
-        )?;
         if config.flag("RETRY_FILES_ENABLED") {
             let dir = config.path("RETRY_FILES_SAVE_PATH");
             request.retry = dir.map_or(RetryFiles::BesidePlaybook, RetryFiles::In);
         }
-        request.library = library(&self.module_path, context);
+        request
+            .library
+            .splice(0..0, library(&self.module_path, context));
 
         run_playbooks::some_hosts(&request.inventory, "all", request.limit.as_deref(), context)?;
         Ok(request)
@@ -224,11 +227,9 @@ fn require_playbook(path: &Path) -> Result<(), CliFailure> {
     Err(CliFailure::new(ExitKind::Error, message))
 }
 
-/// Returns the directories of Python modules: first from the command line, then from the settings.
+/// Returns the directories of Python modules that the command line names.
 fn library(typed: &[String], context: &CommandContext) -> Vec<PathBuf> {
     let typed = typed.iter().flat_map(|paths| paths.split(':'));
     let typed = typed.filter(|path| !path.is_empty());
-    let mut library: Vec<PathBuf> = typed.map(|path| context.path(Path::new(path))).collect();
-    library.extend(context.config.paths("DEFAULT_MODULE_PATH"));
-    library
+    typed.map(|path| context.path(Path::new(path))).collect()
 }

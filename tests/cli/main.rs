@@ -22,6 +22,7 @@ mod inventory_vault;
 mod layers;
 mod losses;
 mod names;
+mod operation_playbooks;
 mod ordinary_inventories;
 mod packaging;
 mod play;

@@ -20,6 +20,7 @@
 
 mod actions;
 mod adhoc;
+mod ansible_release;
 mod argv_safety;
 mod background;
 mod batch;
@@ -64,6 +65,7 @@ mod tags;
 mod task_result;
 mod task_variables;
 mod transport;
+mod vault_check;
 mod written_names;
 
 pub use list::{PlayListing, PlaybookListing, TaskListing, lint, list};
@@ -79,6 +81,7 @@ pub use task_result::TaskResult;
 pub use transport::{
     BlobContent, BlobsByName, HostTarget, HostTransport, HostTunnel, RawOutput, TransportError,
 };
+pub use vault_check::lacks_vault_secret;
 
 use kopsrun_journal::EventSink;
 use std::sync::Arc;

@@ -55,6 +55,7 @@ pub(super) fn reader(
     let ansible = request.ansible.clone();
     let (native, semantics) = (request.native, request.semantics);
     let only_reads = request.only_reads();
+    let prefers_built_in = request.prefers_built_in;
     let replay = request.shadow.as_ref().map(ShadowReplay::lookup_source);
     PlaybookLoader::new(PlaybookSettings {
         statics: statics(request),
@@ -85,6 +86,7 @@ pub(super) fn reader(
                 environment: Arc::clone(&environment),
                 vault: Arc::clone(&vault),
                 ansible: ansible.clone(),
+                prefers_built_in,
                 native,
                 semantics,
                 only_reads,
@@ -106,6 +108,7 @@ fn reading_rules(request: &PlaybookRequest) -> ReadingRules {
         duplicate_keys: DuplicateKeyPolicy::from_setting(&text("DUPLICATE_YAML_DICT_KEY")),
         yaml_extensions: request.config_list("YAML_FILENAME_EXTENSIONS"),
         semantics: request.semantics,
+        prefers_built_in: request.prefers_built_in,
         version_mismatch: match &*text("COLLECTIONS_ON_ANSIBLE_VERSION_MISMATCH") {
             "error" => VersionMismatchPolicy::Fails,
             "ignore" => VersionMismatchPolicy::Ignores,
@@ -173,10 +176,10 @@ struct PreparedPlaybook {
 }
 
 /// Fails with what a run would refuse before its first connection. Unlike [`crate::list`], it checks templates too.
+/// It also fails for vaulted data that the playbooks name and no secret decrypts, which a run finds only when it gets there.
 pub fn check(request: &PlaybookRequest) -> Result<(), PlayError> {
-    read(request, &extra_vars(request))
-        .map(drop)
-        .map_err(PlayError::Refused)
+    read(request, &extra_vars(request)).map_err(PlayError::Refused)?;
+    super::vault_check::check(request).map_err(|fault| PlayError::Refused(vec![fault]))
 }
 
 /// Reads everything, checks it, and runs it.

@@ -10,7 +10,7 @@ use kopsrun_language::inventory::Inventory;
 use kopsrun_language::python_modules::InstalledAnsible;
 use kopsrun_language::semantics::AnsibleSemantics;
 use kopsrun_language::source_location::{Diagnostic, DiagnosticCause, SourceLocation};
-use kopsrun_language::template::RunCommand;
+use kopsrun_language::template::{RunCommand, TemplateSettings};
 use kopsrun_language::value::Value;
 use kopsrun_language::vault::VaultKeyring;
 use kopsrun_safe_types::secret::Secret;
@@ -76,6 +76,10 @@ pub struct PlaybookRequest {
     pub older_release: Option<[i64; 3]>,
     /// `private_role_vars`, where it was set: Ansible tells `false` from its default.
     pub private_role_vars: Option<bool>,
+    /// `allow_broken_conditionals`, where it was set: its default depends on `semantics`.
+    pub broken_conditionals: Option<bool>,
+    /// No Python module or plugin replaces a built-in one of the same name.
+    pub prefers_built_in: bool,
     /// `hash_behaviour=merge`.
     pub merge_hashes: bool,
     /// The ansible.cfg that was read.
@@ -222,6 +226,43 @@ impl PlaybookRequest {
         self.config.get(name).map(Value::truthy)
     }
 
+    /// Returns the request for playbooks that mean the same on every controller. It keeps how hosts
+    /// are reached, the vault secrets, and where further roles, collections and plugins are found.
+    /// All other settings have Ansible's defaults, and no facts are cached.
+    #[must_use]
+    pub fn with_default_settings(self) -> Self {
+        let python = self.config.get_key_value("INTERPRETER_PYTHON");
+        let python = python.map(|(name, value)| (name.clone(), value.clone()));
+        Self {
+            limit: self.limit,
+            extra_vars: self.extra_vars,
+            forks: self.forks,
+            escalate: self.escalate,
+            remote_user: self.remote_user,
+            connection: self.connection,
+            roles_path: self.roles_path,
+            collections_path: self.collections_path,
+            library: self.library,
+            ansible: self.ansible,
+            prefers_built_in: true,
+            verbosity: self.verbosity,
+            vault: self.vault,
+            command: self.command,
+            config: Arc::new(python.into_iter().collect()),
+            environment: self.environment,
+            working_directory: self.working_directory,
+            actions: self.actions,
+            asker: self.asker,
+            cancel: self.cancel,
+            ..Self::new(self.source, self.inventory)
+        }
+    }
+
+    /// Returns how templates are rendered outside of any playbook.
+    pub fn template_settings(&self) -> Arc<TemplateSettings> {
+        super::task_variables::template_settings(self, Vec::new(), &self.working_directory)
+    }
+
     pub fn new(source: PlaySource, inventory: Arc<Inventory>) -> Self {
         Self {
             source,
@@ -255,6 +296,8 @@ impl PlaybookRequest {
             semantics: AnsibleSemantics::default(),
             older_release: None,
             private_role_vars: None,
+            broken_conditionals: None,
+            prefers_built_in: false,
             merge_hashes: false,
             config_file: None,
             config: Arc::default(),

@@ -368,6 +368,7 @@ pub(super) fn template_settings(
         command: request.command.clone(),
         only_reads: request.only_reads(),
         ansible: request.ansible.clone(),
+        prefers_built_in: request.prefers_built_in,
         replay: request.shadow.as_ref().map(ShadowReplay::lookup_source),
         native: request.native,
         semantics: request.semantics,

@@ -61,7 +61,7 @@ impl HookFiles {
         };
         for moment in [HookMoment::Before, HookMoment::After] {
             if let Some(request) = self.request(moment, cx, variables)? {
-                tagged_playbook::check(&request)?;
+                tagged_playbook::check(request)?;
             }
         }
         Ok(())

@@ -6,6 +6,7 @@
 
 #![warn(clippy::too_many_lines)]
 
+pub mod cluster_facts;
 pub mod cluster_site;
 pub mod fan_out;
 pub mod first_answers;

@@ -139,10 +139,17 @@ pub fn is_edited(
     Ok(load_own_files(site, run)?.is_edited(&format!("playbooks/{playbook}")))
 }
 
+/// Returns true if `name` is the path of the operator's own playbook, and not a step file's name.
+pub(crate) fn is_provisioner(name: &str) -> bool {
+    Path::new(name).is_absolute()
+}
+
 /// A step file, and the directories of its roles.
 pub struct StepFile {
     pub playbook: PathBuf,
     pub roles: Vec<PathBuf>,
+    /// True for the operator's own playbook.
+    pub is_provisioner: bool,
 }
 
 impl StepFile {
@@ -150,13 +157,15 @@ impl StepFile {
     /// provisioner, which uses the roles beside it first, and then those in `root`.
     pub(crate) fn in_directory(root: &Path, name: &str) -> Self {
         let mut roles = vec![root.join("roles")];
-        if Path::new(name).is_absolute() {
+        let is_provisioner = is_provisioner(name);
+        if is_provisioner {
             roles.insert(0, Path::new(name).with_file_name("roles"));
         }
         Self {
             // Our own path or the operator's is trusted, so `join` needs no check for `..`.
             playbook: root.join("playbooks").join(name),
             roles,
+            is_provisioner,
         }
     }
 }

@@ -6,7 +6,7 @@
 use crate::OperationError;
 use crate::cluster_site::ClusterSite;
 use crate::first_answers::collect_answers;
-use crate::{groups, host_files};
+use crate::{cluster_facts, groups, host_files};
 use kopsrun_backup::ClusterFingerprint;
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::fingerprint::{AUTHORITIES, history_path, parse_history};
@@ -110,11 +110,16 @@ impl RunIdentity {
         serde_json::from_slice(&text).unwrap_or_default()
     }
 
+    /// Returns true if both identities have a CA in common.
+    pub(crate) fn shares_authority(&self, other: &Self) -> bool {
+        !self.authorities.is_disjoint(&other.authorities)
+    }
+
     /// Returns true if both identities have CAs, and none in common.
     pub fn is_other_cluster(&self, other: &Self) -> bool {
         !self.authorities.is_empty()
             && !other.authorities.is_empty()
-            && self.authorities.is_disjoint(&other.authorities)
+            && !self.shares_authority(other)
     }
 
     /// Returns true if both identities have a machine in common. Otherwise `same_inventory` decides,
@@ -133,7 +138,7 @@ pub async fn lock_machines(
     RunIdentity::read_from_hosts(site).await.lock(site, holder)
 }
 
-/// Saves the identity of the cluster in the run record.
+/// Saves the identity of the cluster in the run record, and drops the cached facts of any other.
 ///
 /// # Errors
 /// Fails if the run is resumed, and its inventory now leads to another cluster.
@@ -149,6 +154,7 @@ pub async fn record(site: &ClusterSite, run: &RecordedRun) -> Result<(), Operati
     }
 
     let now = now.merge(before);
+    cluster_facts::drop_foreign(site, &now)?;
     run.write_file(FILE, &serde_json::to_vec_pretty(&now).unwrap_or_default())
         .map_err(|error| OperationError::new(format!("the run record can't be written: {error}")))
 }

@@ -82,7 +82,15 @@ impl StepFileRun<'_> {
         vars: IndexMap<String, Value>,
     ) -> Result<(), OperationError> {
         let request = self.request(host, part, vars)?;
-        require_tag(&list_tags(&request)?, part, self.file)
+        require_tag(&list_tags(&request)?, part, self.file)?;
+
+        // A step file is known to load, and a plan may ask for thousands of hosts.
+        if playbook_path::is_provisioner(self.file)
+            || kopsrun_runner::lacks_vault_secret(&request, host)
+        {
+            kopsrun_runner::check(&request).map_err(|error| describe_faults(&error))?;
+        }
+        Ok(())
     }
 
     fn request(
@@ -92,7 +100,7 @@ impl StepFileRun<'_> {
         vars: IndexMap<String, Value>,
     ) -> Result<PlaybookRequest, OperationError> {
         let file = playbook_path::locate(&self.cx.site, &self.cx.run, self.file)?;
-        let is_provisioner = !file.playbook.starts_with(self.cx.run.dir());
+        let is_provisioner = file.is_provisioner;
         let request = request(&self.cx.site, file.playbook.clone(), host, vars);
         let mut request = with_step_file(request, file);
 
@@ -111,6 +119,10 @@ impl StepFileRun<'_> {
 
 /// Returns `request` changed to run the step file `file`.
 pub(crate) fn with_step_file(mut request: PlaybookRequest, file: StepFile) -> PlaybookRequest {
+    // The operator's settings are meant for the operator's playbooks, and could break ours.
+    if !file.is_provisioner {
+        request = request.with_default_settings();
+    }
     request.source = PlaySource::Playbooks(vec![file.playbook]);
     // The step files refuse to run without this variable.
     request
@@ -217,7 +229,12 @@ pub fn request(
     vars: IndexMap<String, Value>,
 ) -> PlaybookRequest {
     let mut request = site.request.clone();
+    if let (Some(ansible), Some(dir)) = (&request.ansible, playbook.parent()) {
+        ansible.plugins.add_playbook_dir(dir);
+    }
     request.source = PlaySource::Playbooks(vec![playbook]);
+    request.select_release();
+
     request.limit = Some(host.to_owned());
     // The operator's `-e` variables stay, unless kopsrun sets the same name.
     request.extra_vars.extend(vars);
@@ -268,10 +285,11 @@ pub async fn play(
     }
 }
 
-/// Checks that a playbook loads, without connecting to a host.
-pub fn check(request: &PlaybookRequest) -> Result<(), OperationError> {
-    kopsrun_runner::list(request).map_err(|error| describe_faults(&error))?;
-    Ok(())
+/// Finds what would stop a playbook, such as a missing module or vault secret. No host is contacted.
+pub fn check(mut request: PlaybookRequest) -> Result<(), OperationError> {
+    // A plan checks with one host, and its steps may run on any.
+    request.limit = None;
+    kopsrun_runner::check(&request).map_err(|error| describe_faults(&error))
 }
 
 pub fn describe_faults(error: &PlayError) -> OperationError {

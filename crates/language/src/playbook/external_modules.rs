@@ -299,6 +299,9 @@ impl LoadContext<'_> {
 
     /// True for one of Ansible's own modules that a `library/` or an `action_plugins/` holds too: that one is meant.
     pub(super) fn is_replaced(&self, name: &str, place: &SourceLocation) -> bool {
+        if self.loader.settings.rules.prefers_built_in {
+            return false;
+        }
         BUILTIN.contains(&name) && self.is_in_library(name, place) || self.is_action_plugin(name)
     }
 

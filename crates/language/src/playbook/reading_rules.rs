@@ -12,6 +12,8 @@ pub struct ReadingRules {
     /// `yaml_valid_extensions`, with their dots. Of a role's files, Ansible applies it to `meta/argument_specs` only.
     pub yaml_extensions: Option<Vec<String>>,
     pub semantics: AnsibleSemantics,
+    /// No Python module or action plugin replaces a built-in module of the same name.
+    pub prefers_built_in: bool,
     pub version_mismatch: VersionMismatchPolicy,
 }
 

@@ -14,7 +14,11 @@ pub(super) fn is_plugin(
     name: &str,
     built_in: bool,
 ) -> EvalResult<bool> {
-    match &interp.templar.settings().ansible {
+    let settings = interp.templar.settings();
+    if built_in && settings.prefers_built_in {
+        return Ok(false);
+    }
+    match &settings.ansible {
         Some(ansible) => ansible.has_plugin(kind, name, built_in).map_err(to_error),
         None => Ok(false),
     }

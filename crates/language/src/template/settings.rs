@@ -71,6 +71,8 @@ pub struct TemplateSettings {
     pub vault: Arc<VaultKeyring>,
     /// Runs filters, tests and lookups that are Python plugins.
     pub ansible: Option<Arc<crate::python_modules::InstalledAnsible>>,
+    /// No Python plugin replaces a built-in one of the same name.
+    pub prefers_built_in: bool,
     /// Ends loops of templates when the run is to end.
     pub stop: CancellationToken,
 }
