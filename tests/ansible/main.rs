@@ -4,6 +4,7 @@
 mod oracle;
 
 mod differential;
+mod kubespray;
 mod modules;
 mod plugins;
 mod schemas;

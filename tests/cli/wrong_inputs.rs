@@ -423,3 +423,29 @@ fn nothing_runs_without_a_record() {
     said.says(1, &["runs", "--runs-dir", "KOPSRUN_RUNS"]);
     assert!(!said.text.contains("TASK ["), "{}", said.text);
 }
+
+#[test]
+fn an_included_module_that_is_left_out_fails_only_where_it_runs() {
+    let register = "- {community.general.redhat_subscription: {}, when: org is defined}\n";
+    let case = tasks("    - include_tasks: rhel.yml\n").add("rhel.yml", register);
+    case.play().says(0, &["skipping"]);
+    case.kopsrun(&["play", "site.yml", "-e", "org=1"])
+        .says(2, &["subscription-manager register"]);
+}
+
+#[test]
+fn data_is_validated_without_the_collection() {
+    let validate = |data: &str, criteria: &str| {
+        tasks(&format!(
+            "    - ansible.utils.validate: {{data: {data}, criteria: '{criteria}'}}\n"
+        ))
+        .play()
+    };
+    let schema = r#"{"patternProperties": {".*": {"additionalProperties": false, "properties": {"in": {"minItems": 1, "items": {"type": "string"}}} } } }"#;
+
+    validate("{curl: {in: [etcd]}}", schema).says(0, &[]);
+    validate("{curl: {in: []}}", schema).says(2, &["$.curl.in: violates minItems"]);
+    validate("{curl: {in: [1]}}", schema).says(2, &["$.curl.in[0]: violates type"]);
+    validate("{curl: {typo: 1}}", schema).says(2, &["$.curl.typo: is not allowed"]);
+    validate("{}", r#"{"oneOf": []}"#).says(2, &["`oneOf` is not supported"]);
+}

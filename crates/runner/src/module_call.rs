@@ -11,7 +11,7 @@ use super::transport::{BlobContent, BlobsByName, HostTarget};
 use host::{BecomeUser, ModuleTask};
 use indexmap::IndexMap;
 use kopsrun_language::inventory::{HostName, InventoryVar};
-use kopsrun_language::playbook::{InheritedKeyword, module_of, path_arguments};
+use kopsrun_language::playbook::{InheritedKeyword, module_of, path_arguments, refusal_reason};
 use kopsrun_language::source_location::{Diagnostic, not_found_words};
 use kopsrun_language::template::Templar;
 use kopsrun_language::value::{Key, Value, read};
@@ -112,15 +112,16 @@ impl<'a> ModuleCall<'a> {
     /// Renders a templated name of a module.
     fn find_module(&mut self) -> Result<(), Diagnostic> {
         let task = &self.attempt.task;
-        if !task.action.contains("{{") {
+        if &*task.module != "templated" {
             return Ok(());
         }
         let name = as_text(&render(self.templar, &task.written_action())?);
         let module = module_of(&name).ok_or_else(|| {
-            self.fault(format!(
+            let fault = self.fault(format!(
                 "couldn't resolve module/action '{name}'. This often indicates a misspelling, missing collection, or \
                  incorrect module path."
-            ))
+            ));
+            refusal_reason(&name).into_iter().fold(fault, Diagnostic::hint)
         })?;
         self.does = Arc::from(module);
         Ok(())

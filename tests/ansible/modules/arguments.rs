@@ -32,6 +32,7 @@ const ELSEWHERE: &[(&str, &[&str])] = &[
             "make",
             "modprobe",
             "pam_limits",
+            "rhsm_repository",
             "timezone",
         ],
     ),
@@ -48,8 +49,8 @@ const ELSEWHERE: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// What belongs to the package manager of each host.
-const OTHERS: &[&str] = &["package"];
+/// What belongs to the package manager of each host, and what only stands in for a missing collection.
+const OTHERS: &[&str] = &["package", "ansible.utils.validate"];
 
 #[test]
 fn modules_take_what_ansibles_take() {

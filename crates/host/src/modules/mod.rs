@@ -45,6 +45,7 @@ mod pip;
 mod pipe;
 mod raw;
 mod replace_file;
+mod rhsm_repository;
 mod script;
 mod selinux;
 mod service_facts;
@@ -159,6 +160,7 @@ pub(crate) static TABLE: &[ModuleEntry] = &[
     ModuleOf::<package_repositories::apt_key::AptKey>::ENTRY,
     ModuleOf::<package_repositories::apt_repository::AptRepository>::ENTRY,
     ModuleOf::<package_repositories::deb822::Deb822Args>::ENTRY,
+    ModuleOf::<rhsm_repository::RhsmRepositoryArgs>::ENTRY,
     ModuleOf::<package_repositories::rpm_key::RpmKey>::ENTRY,
     ModuleOf::<package_repositories::yum_repository::YumRepository>::ENTRY,
     ModuleOf::<stat::StatArgs>::ENTRY,
@@ -195,6 +197,7 @@ const LINUX_MODULES: &[&str] = &[
     "package",
     "package_facts",
     "pam_limits",
+    "rhsm_repository",
     "rpm_key",
     "selinux",
     "service",

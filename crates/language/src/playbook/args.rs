@@ -69,19 +69,16 @@ impl LoadContext<'_> {
             (name.to_owned(), key.place.clone(), value.clone())
         };
         if name.contains("{{") {
-            let read = arguments(
-                &modules::TEMPLATED,
-                &value,
-                draft.args.as_ref(),
-                &mut HashMap::new(),
-            );
-            let mut args = self.ok(read)?;
-            args.doubtful = true;
-            return Some((&modules::TEMPLATED, Arc::from(name), args));
+            return self.defer_module(name, &value, draft);
         }
         let Some(spec) = modules::resolve(&name) else {
             return self.resolve_external_module(name, &place, &value, draft, cx);
         };
+        if spec.name == modules::VALIDATE
+            && self.ansible_has(&name, &place, &cx.frame) == Some(true)
+        {
+            return self.resolve_external_module(name, &place, &value, draft, cx);
+        }
         if !self.loader.settings.listing && self.is_replaced(&name, &place) {
             match self.foreign(&name, &place, &cx.frame) {
                 Ok(Some(found)) => return self.foreign_task(name, found, &value, draft),
@@ -119,6 +116,24 @@ impl LoadContext<'_> {
         Some((spec, Arc::from(name), args))
     }
 
+    /// A task whose module is looked for when it runs.
+    fn defer_module(
+        &mut self,
+        name: String,
+        value: &YamlNode,
+        draft: &TaskDraft,
+    ) -> Option<(&'static ModuleSpec, Arc<str>, TaskArgs)> {
+        let read = arguments(
+            &modules::TEMPLATED,
+            value,
+            draft.args.as_ref(),
+            &mut HashMap::new(),
+        );
+        let mut args = self.ok(read)?;
+        args.doubtful = true;
+        Some((&modules::TEMPLATED, Arc::from(name), args))
+    }
+
     /// A module that kopsrun doesn't bring.
     fn resolve_external_module(
         &mut self,
@@ -147,6 +162,14 @@ impl LoadContext<'_> {
             ));
         }
         let found = self.foreign(&name, place, &cx.frame);
+        // The run has begun, so a refusal would only stop it for a task that may be skipped.
+        if !matches!(found, Ok(Some(_)))
+            && modules::refusal_reason(&name).is_some()
+            && !draft.keywords.when.is_empty()
+            && cx.frame.chain().any(|frame| frame.included_by.is_some())
+        {
+            return self.defer_module(name, value, draft);
+        }
         let Some(found) = self.ok(found)? else {
             self.faults.push(modules::unknown(&name, place));
             return None;

@@ -38,8 +38,8 @@ pub use model::{
     Task, TaskArgs, TaskListItem, TaskLoop, VariableLayers,
 };
 pub use modules::{
-    documented_specs, is_action, module_of, near_modules, path_arguments, short_name,
-    wrong_arguments,
+    documented_specs, is_action, module_of, near_modules, path_arguments, refusal_reason,
+    short_name, wrong_arguments,
 };
 pub use reading_rules::{ReadingRules, VersionMismatchPolicy};
 pub use schema::schema;

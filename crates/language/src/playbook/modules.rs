@@ -6,6 +6,9 @@ use host::suggestions::nearest;
 use host::{ArgKind, ArgRule, ArgSpec, ModuleSpec, ReturnSpec};
 use serde_json::{Map, Value};
 
+/// The action of which only a part is built in.
+pub(super) const VALIDATE: &str = "ansible.utils.validate";
+
 /// What only the controller does. Actions that end in a module (`copy`, `template`) have the module's own arguments.
 static ACTIONS: &[ModuleSpec] = &[
     ModuleSpec::new(
@@ -16,6 +19,17 @@ static ACTIONS: &[ModuleSpec] = &[
                 .required()
                 .aliases(&["host", "hostname"]),
             ArgSpec::new("groups", ArgKind::Raw, "Groups to add the host to.").aliases(&["group", "groupname"]),
+        ],
+    ),
+    ModuleSpec::new(
+        VALIDATE,
+        "Checks data against a JSON Schema. The collection's own action runs instead, if the controller has it.",
+        &[
+            ArgSpec::new("data", ArgKind::Raw, "The data, as a value or as JSON.").required(),
+            ArgSpec::new("criteria", ArgKind::Raw, "The schema or a list of schemas, as values or as JSON.").required(),
+            ArgSpec::new("engine", ArgKind::Str, "The kind of the criteria.")
+                .choices(&["ansible.utils.jsonschema"])
+                .default("ansible.utils.jsonschema"),
         ],
     ),
     ModuleSpec::new(
@@ -405,7 +419,7 @@ const ROLE_ARGS: &[ArgSpec] = &[
     ),
 ];
 
-/// Stands for a module whose name is a template (`action: "{{ ansible_pkg_mgr }} name=vim"`).
+/// Stands for a module that is looked for when its task runs, such as `action: "{{ ansible_pkg_mgr }} name=vim"`.
 pub(super) static TEMPLATED: ModuleSpec =
     ModuleSpec::new("templated", "A module whose name is a template.", &[]).free_form();
 
@@ -480,10 +494,6 @@ pub(super) const REFUSED: &[(&str, &str)] = &[
         "Registering needs Red Hat's servers, so it can't be tested; use `command: subscription-manager register …`.",
     ),
     (
-        "rhsm_repository",
-        "It needs a registered host, so it can't be tested; use `command: subscription-manager repos …`.",
-    ),
-    (
         "seboolean",
         "It needs SELinux's Python libraries; use `command: setsebool -P …`.",
     ),
@@ -538,7 +548,8 @@ pub(super) fn is_module_name(name: &str) -> bool {
     resolve(name).is_some() || refusal_reason(name).is_some()
 }
 
-fn refusal_reason(name: &str) -> Option<&'static str> {
+/// The advice for a module that is left out on purpose. None for any other name.
+pub fn refusal_reason(name: &str) -> Option<&'static str> {
     let short = name.rsplit('.').next().unwrap_or(name);
     REFUSED
         .iter()

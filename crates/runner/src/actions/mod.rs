@@ -23,6 +23,7 @@ mod synchronize;
 mod template;
 mod unarchive;
 mod uri;
+mod validate;
 mod wait_for_connection;
 
 use super::module_call::ModuleCall;
@@ -101,6 +102,7 @@ async fn dispatch(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
     }
     match &*call.does {
         "add_host" => groups::add_host(call),
+        "ansible.utils.validate" => validate::run(call),
         "assert" => assert::run(call),
         "copy" => copy::run(call).await,
         "debug" => debug::run(call),
