@@ -9,7 +9,6 @@ pub use settings::KubespraySettings;
 
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_facts::settings::parse_document;
-use kopsrun_language::semantics::release_for_kubespray;
 use kopsrun_runner::{GatheringPolicy, PlayError, PlaybookRequest};
 use kopsrun_state::{ClusterState, PlanResult};
 use kopsrun_step_engine::cluster_site::ClusterSite;
@@ -202,7 +201,6 @@ impl KubesprayCheckout {
         request.library.insert(0, self.0.join("library"));
         request.facts.gathering = GatheringPolicy::Smart;
         request.escalate.enabled = true;
-        request.older_release = release_for_kubespray(&self.0);
         Ok(request)
     }
 }
