@@ -9,6 +9,7 @@
 
 use agent_loader::{BLOCK, BlockHeader, DamageSum, PACKED, unpack};
 use core::arch::{asm, global_asm};
+use core::ffi::c_void;
 use core::panic::PanicInfo;
 
 /// Said after each block, so that the controller sends the next one.
@@ -248,7 +249,13 @@ fn panic(_: &PanicInfo) -> ! {
 ///
 /// As in C.
 #[unsafe(no_mangle)]
-unsafe extern "C" fn memcpy(to: *mut u8, from: *const u8, count: usize) -> *mut u8 {
+unsafe extern "C" fn memcpy(
+    target: *mut c_void,
+    source: *const c_void,
+    count: usize,
+) -> *mut c_void {
+    let to = target.cast::<u8>();
+    let from = source.cast::<u8>();
     let mut at = 0;
     // SAFETY: both are `count` bytes long.
     unsafe {
@@ -263,7 +270,7 @@ unsafe extern "C" fn memcpy(to: *mut u8, from: *const u8, count: usize) -> *mut 
             at += 1;
         }
     }
-    to
+    target
 }
 
 /// What the compiler calls to fill.
@@ -272,11 +279,11 @@ unsafe extern "C" fn memcpy(to: *mut u8, from: *const u8, count: usize) -> *mut 
 ///
 /// As in C.
 #[unsafe(no_mangle)]
-unsafe extern "C" fn memset(to: *mut u8, byte: i32, count: usize) -> *mut u8 {
+unsafe extern "C" fn memset(to: *mut c_void, byte: i32, count: usize) -> *mut c_void {
     let mut at = 0;
     while at < count {
         // SAFETY: it is `count` bytes long.
-        unsafe { *to.add(at) = byte as u8 };
+        unsafe { *to.cast::<u8>().add(at) = byte as u8 };
         at += 1;
     }
     to

@@ -136,7 +136,7 @@ impl BucketServer {
                     continue;
                 };
                 let breaks = left
-                    .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1))
+                    .try_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1))
                     .is_ok();
                 let limit = if breaks { after } else { usize::MAX };
                 let (up, down) = (client.try_clone(), server.try_clone());
