@@ -111,6 +111,7 @@ unpart() { filter delete table bridge lab 2>/dev/null || true; }
 enter_network() {
   [ $# -gt 0 ] || die "usage: lab in COMMAND..."
   [ -e "/run/netns/$NETNS" ] || die "lab $LAB isn't up; lab up HOST... first"
+  [ -n "${ANSIBLE_SSH_ARGS+set}" ] || export ANSIBLE_SSH_ARGS="-F '$HERE/controller_ssh_config'"
   exec nsenter --net="/run/netns/$NETNS" env PATH="$(kopsrun_path)" "$@"
 }
 

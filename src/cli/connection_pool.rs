@@ -36,6 +36,14 @@ pub(crate) fn pool(
         .accept_new
         .extend(args.accept_new_host_key.iter().cloned());
     settings.ssh_auth_sock = context.variable("SSH_AUTH_SOCK").map(PathBuf::from);
+    // A daemon's user has a shell that runs nothing.
+    let shell = context.variable("SHELL").map(PathBuf::from);
+    let is_usable = |shell: &PathBuf| {
+        shell.is_file() && !shell.ends_with("nologin") && !shell.ends_with("false")
+    };
+    if let Some(shell) = shell.filter(is_usable) {
+        settings.shell = shell;
+    }
     let user = args.user.clone();
     settings.user = user.or_else(|| config.given_value("DEFAULT_REMOTE_USER"));
     let key = args.private_key.as_deref().map(|path| context.path(path));

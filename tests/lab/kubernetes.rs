@@ -42,6 +42,31 @@ fn workers_are_drained_and_removed_while_a_service_goes_on() {
     run_case!(a_stranger_begins_with_one_address(&cluster));
 }
 
+#[test]
+#[ignore = "make test-full"]
+fn init_keeps_the_user_and_the_bastion_of_an_alias() {
+    let mut cluster = KubeCluster::on("alias", NEW, &["node1", "node4"]);
+    cluster.0.more(&["node9"]);
+    let lab = &cluster.0;
+    lab.write(".ssh/known_hosts", &lab.run(&["known-hosts"]));
+    let login = format!("  User ops\n  IdentityFile {}\n", lab.ssh_key().display());
+    let first = format!("Host first\n  HostName 10.99.0.11\n{login}");
+    let bastion = format!("Host gate\n  HostName 10.99.0.19\n{login}");
+    lab.require_bastion(Some("node9"));
+
+    lab.write_ssh_config(&format!("{first}  ProxyJump gate\n{bastion}"));
+    lab.bare(&["init", "--host=first", "--output-file=found.yml"])
+        .says(0, &["login works on 2 of 2 hosts"]);
+    lab.bare(&["status", "-i", "found.yml"])
+        .says(0, &["2 of 2 nodes ready", "1 of 1 voter healthy"]);
+
+    // This route leads to one machine only.
+    let fixed = "  ProxyCommand ssh -W 10.99.0.11:%p gate\n";
+    lab.write_ssh_config(&format!("{first}{fixed}{bastion}"));
+    lab.bare(&["init", "--host=first", "--output-file=lost.yml", "-T3"])
+        .says(2, &["the login works on none of its hosts"]);
+}
+
 /// No inventory, only a host that SSH knows. What is found there is enough to work with.
 fn a_stranger_begins_with_one_address(cluster: &KubeCluster) {
     let lab = &cluster.0;
@@ -51,7 +76,7 @@ fn a_stranger_begins_with_one_address(cluster: &KubeCluster) {
     let known = fs::read_to_string(lab.known_hosts()).expect("keys");
     lab.write(".ssh/known_hosts", &known);
     let config = format!("Host *\n  IdentityFile {}\n", key.expect("a key"));
-    lab.write(".ssh/config", &config);
+    lab.write_ssh_config(&config);
     let init = [
         "init",
         "--installer",

@@ -349,13 +349,10 @@ fn bastions_and_options_that_only_ssh_knows() {
         "User root\n  IdentityFile {key}\n  UserKnownHostsFile {}",
         known.display()
     );
-    lab.write(
-        ".ssh/config",
-        &format!(
-            "Host first\n  HostName {one}\nHost second\n  HostName {two}\n  ProxyJump first\n\
+    lab.write_ssh_config(&format!(
+        "Host first\n  HostName {one}\nHost second\n  HostName {two}\n  ProxyJump first\n\
              Host third\n  HostName {three}\n  ProxyJump second\nHost *\n  {common}\n"
-        ),
-    );
+    ));
     let from = |words: &[&str]| {
         let words = [
             &[

@@ -42,10 +42,8 @@ pub(super) fn preferred_algorithms(
     names: &HostNames,
 ) -> Result<Preferred, String> {
     let default = Preferred::default();
-    let host_keys = select(&known.algorithms(names), lists.host_keys.as_deref(), |a| {
-        a.to_string()
-    })
-    .ok_or_else(|| none_left("HostKeyAlgorithms", &lists.host_keys))?;
+    let host_keys = host_key_algorithms(lists, known, names)
+        .ok_or_else(|| none_left("HostKeyAlgorithms", &lists.host_keys))?;
     let certificates: Vec<Algorithm> = if known.wants_certificate(names) {
         SUPPORTED.to_vec()
     } else {
@@ -76,6 +74,17 @@ pub(super) fn preferred_algorithms(
         .ok_or_else(|| none_left("MACs", &lists.macs))?,
         compression: default.compression,
     })
+}
+
+/// Returns `None` if HostKeyAlgorithms allows none of ours.
+pub(super) fn host_key_algorithms(
+    lists: &AlgorithmLists,
+    known: &KnownHosts,
+    names: &HostNames,
+) -> Option<Vec<Algorithm>> {
+    let mut allowed = select(&SUPPORTED, lists.host_keys.as_deref(), Algorithm::to_string)?;
+    known.prefer_known(names, &mut allowed);
+    Some(allowed)
 }
 
 fn macs(default: &Preferred) -> Vec<mac::Name> {

@@ -107,7 +107,7 @@ pub enum LinkError {
         offered: Vec<String>,
         notes: Box<[String]>,
     },
-    /// A bastion on the way failed.
+    /// A bastion on the way failed. The host of `source` is the bastion.
     #[error("{host}: bastion {via}: {}", .source.reason())]
     Jump {
         host: String,
@@ -259,6 +259,14 @@ impl LinkError {
             .replacen(&format!("{}: ", self.host()), "", 1)
     }
 
+    /// Returns the error of the bastion if that has failed, and otherwise this one.
+    pub(super) fn without_bastion(&self) -> &Self {
+        match self {
+            Self::Jump { source, .. } => source,
+            _ => self,
+        }
+    }
+
     /// No sshd has answered, on the host or on its bastion.
     pub fn is_down(&self) -> bool {
         match self {
@@ -318,7 +326,7 @@ impl LinkError {
                 vec!["sign the host key again with your SSH CA: ssh-keygen -s CA -h -n NAMES".to_owned()]
             }
             Self::AuthFailed { user, notes, .. } => auth_advice(user, notes),
-            Self::Jump { source, .. } => source.advice(),
+            Self::Jump { source, .. } => bastion_advice(source),
             Self::NoSpace { .. } => vec!["free 4 MB on the host in ~/.cache/kopsrun, /var/tmp, /dev/shm or /tmp".to_owned()],
             Self::NoExec { .. } => vec![
                 "all these directories are mounted noexec or not writable: let this user write and execute in one, or name another by its absolute path in ansible_remote_tmp".to_owned(),
@@ -358,6 +366,30 @@ fn unknown_key_advice(host: &str, name: &str, files: &[PathBuf]) -> Vec<String> 
         format!("if it matches: --accept-new-host-key {host}, or StrictHostKeyChecking accept-new for all new hosts"),
     ];
     searched.into_iter().chain(advice).collect()
+}
+
+/// The inventory's variables and the options of the command line are for the host, so they don't help with its bastion.
+fn bastion_advice(error: &LinkError) -> Vec<String> {
+    match error {
+        LinkError::AuthFailed {
+            host, user, notes, ..
+        } => {
+            let advice = [
+                format!(
+                    "check that {user} is the right user on the bastion: write USER@{host} in ProxyJump or ProxyCommand"
+                ),
+                format!(
+                    "add the bastion's key to ssh-agent, or set IdentityFile for {host} in ~/.ssh/config"
+                ),
+            ];
+            notes.iter().cloned().chain(advice).collect()
+        }
+        _ if error.is_down() => vec![format!(
+            "check that the bastion {} is up, and its address and port in ProxyJump or ProxyCommand",
+            error.host()
+        )],
+        _ => error.advice(),
+    }
 }
 
 fn auth_advice(user: &str, notes: &[String]) -> Vec<String> {

@@ -7,13 +7,16 @@ use super::file_content::BlobSource;
 use super::pool::SharedPool;
 use super::process;
 use super::ssh::{ChannelExit, ChannelPipe, SilenceFlag, SshSession};
+use super::ssh_program::ProgramSession;
 use super::target::{ConnectionMethod, ConnectionTarget, SshHop};
+use futures::future::{FutureExt, OptionFuture};
 use host::{ModuleOutcome, ModuleTask};
 use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 /// How often another folder is tried after the agent couldn't be executed in one that looked right, and once more for a
@@ -44,12 +47,16 @@ struct ConnectionState {
 pub(super) enum TransportKind {
     Local,
     Ssh(Arc<SshSession>),
-    Program,
+    Program(Arc<ProgramSession>),
 }
 
 impl TransportKind {
     fn is_closed(&self) -> bool {
-        matches!(self, Self::Ssh(ssh) if ssh.is_closed())
+        match self {
+            Self::Local => false,
+            Self::Ssh(ssh) => ssh.is_closed(),
+            Self::Program(program) => program.is_closed(),
+        }
     }
 }
 
@@ -159,6 +166,12 @@ impl HostConnection {
         state: &mut ConnectionState,
         seen: u64,
     ) -> Result<TransportKind, LinkError> {
+        // The ssh program has no other connection than the agent's. After its end, the machine may be dead or another one.
+        if matches!(state.carrier, Some(TransportKind::Program(_)))
+            && state.agent.as_ref().is_some_and(|agent| agent.is_ended())
+        {
+            state.carrier = None;
+        }
         if let Some(carrier) = state
             .carrier
             .as_ref()
@@ -176,29 +189,11 @@ impl HostConnection {
         }
         state.agent = None;
         // Boxed, or the future of each call to each host would have room for a login.
-        let result = Box::pin(self.connect()).await;
+        let result = self.pool.connect(&self.target, &self.silence).boxed().await;
         self.attempts.fetch_add(1, Ordering::SeqCst);
         state.failed = result.as_ref().err().cloned();
         state.carrier = result.as_ref().ok().cloned();
         result
-    }
-
-    async fn connect(&self) -> Result<TransportKind, LinkError> {
-        let pool = &self.pool;
-        match &self.target.connection {
-            ConnectionMethod::Local => Ok(TransportKind::Local),
-            ConnectionMethod::Program(_) => Ok(TransportKind::Program),
-            ConnectionMethod::Ssh(hops) => {
-                let Some((last, before)) = hops.split_last() else {
-                    return Err(self.config("no SSH address is configured"));
-                };
-                let via = pool.bastion(self.name(), before).await?;
-                // The agent's program is read and hashed while the host shakes hands.
-                let connecting = pool.hop(self.name(), self.name(), last, via, Some(&self.silence));
-                let (ssh, _) = tokio::join!(connecting, pool.programs());
-                Ok(TransportKind::Ssh(Arc::new(ssh?)))
-            }
-        }
     }
 
     fn config(&self, message: &str) -> LinkError {
@@ -241,6 +236,13 @@ impl HostConnection {
             .programs()
             .await
             .map_err(|reason| self.no_agent(reason))?;
+        let handshakes = match carrier {
+            TransportKind::Program(program) => {
+                Some(self.pool.handshakes(program.handshake_queue()))
+            }
+            _ => None,
+        };
+        let _handshake = OptionFuture::from(handshakes.as_deref().map(Semaphore::acquire)).await;
         // Uploads to thousands of hosts at once would share one link, and all miss their time limit.
         let _turn = self.pool.logins.acquire().await;
         let first = first();
@@ -295,18 +297,15 @@ impl HostConnection {
     }
 
     async fn open(&self, carrier: &TransportKind, command: &str) -> Result<RawStreams, LinkError> {
-        match (carrier, &self.target.connection) {
-            (TransportKind::Ssh(ssh), _) => Ok(RawStreams::of_pipe(
+        match carrier {
+            TransportKind::Ssh(ssh) => Ok(RawStreams::of_pipe(
                 ssh.start(command).await?,
                 Arc::clone(ssh),
             )),
-            (_, ConnectionMethod::Program(program)) => Ok(RawStreams::from_process(process::ssh(
-                self.name(),
-                program,
-                &[],
-                Some(command),
-            )?)),
-            _ => Err(self.config("no connection method is configured")),
+            TransportKind::Program(program) => {
+                Ok(RawStreams::from_process(program.start(&[], command)?))
+            }
+            TransportKind::Local => Err(self.config("no connection method is configured")),
         }
     }
 
@@ -353,16 +352,16 @@ impl HostConnection {
                     stderr,
                 }
             }
-            BootFault::Ended { said, .. } => match (&self.target.connection, carrier) {
-                (ConnectionMethod::Program(program), _) if streams.exit.status() == Some(255) => {
-                    process::ssh_error(&host, program, &stderr)
+            BootFault::Ended { said, .. } => match carrier {
+                TransportKind::Program(program) if streams.exit.status() == Some(255) => {
+                    program.note_failure(&stderr)
                 }
-                (_, TransportKind::Ssh(ssh)) if ssh.is_closed() => LinkError::Lost {
+                TransportKind::Ssh(ssh) if ssh.is_closed() => LinkError::Lost {
                     host,
                     doing: "starting the agent".to_owned(),
                     reason: ssh.reason(),
                 },
-                (_, TransportKind::Local) => LinkError::Agent {
+                TransportKind::Local => LinkError::Agent {
                     host,
                     reason: format!("it exited before the handshake {said}"),
                     stderr,
@@ -440,11 +439,14 @@ impl RawStreams {
     }
 
     fn start(
-        self,
+        mut self,
         host: &str,
         (decoder, hello): (host::wire::FrameDecoder, host::wire::AgentHello),
         first: Option<FirstTask>,
     ) -> RemoteAgent {
+        if let Some(child) = &mut self.child {
+            child.remove_login_files();
+        }
         let keep: Box<dyn Any + Send> = Box::new(self.child);
         RemoteAgent::start(
             host,

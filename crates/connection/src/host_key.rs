@@ -4,8 +4,8 @@ use super::error::{KnownAs, LinkError};
 use super::host_key_questions::HostKeyQuestions;
 use super::known_hosts::{self, HostNames, KnownHosts, KnownHostsCache, KnownHostsMatch};
 use super::settings::HostKeyPolicy;
-use super::ssh;
-use super::target::{ConnectionMethod, ConnectionTarget, HostKeyRules, SshHop};
+use super::target::{ConnectionTarget, HostKeyRules, SshHop};
+use futures::FutureExt;
 use russh::keys::{HashAlg, PublicKey, PublicKeyOrCertificate};
 use std::io;
 use std::path::PathBuf;
@@ -24,6 +24,8 @@ pub struct HostKey {
     pub fingerprint: String,
     /// What the files of known hosts say of it.
     pub verdict: HostKeyVerdict,
+    /// The files in which it was looked up.
+    rules: HostKeyRules,
 }
 
 /// What files of known hosts say of a key.
@@ -43,7 +45,7 @@ pub(super) struct HostKeyInspector {
     pub(super) names: HostNames,
     pub(super) known: Arc<KnownHosts>,
     /// Look only: nothing is accepted or written.
-    scan: bool,
+    pub(super) scan: bool,
     /// The fingerprint of the only key that is accepted, whatever the policy says.
     pub(super) pinned: Option<String>,
     questions: Arc<HostKeyQuestions>,
@@ -108,6 +110,23 @@ impl HostKeyInspector {
                 ..HostKeyInspection::default()
             },
         }
+    }
+
+    /// Says what the files know of a key that the ssh program has fetched.
+    pub(super) fn describe_key(&self, key: &PublicKey) -> HostKey {
+        self.describe(key, &self.known.check_key(&self.names, key))
+    }
+
+    /// Refuses a key that the ssh program has fetched, or accepts it and writes it down.
+    pub(super) async fn admit_key(self, key: PublicKey) -> Result<(), LinkError> {
+        let host = self.host.clone();
+        let deciding = tokio::task::spawn_blocking(move || {
+            let finding = self.known.check_key(&self.names, &key);
+            self.decide_by_policy(&key, finding).map(drop)
+        });
+        deciding
+            .await
+            .unwrap_or_else(|error| Err(config(&host, &error.to_string())))
     }
 
     /// True: let through although it isn't trusted.
@@ -207,6 +226,7 @@ impl HostKeyInspector {
                 .unwrap_or_default(),
             algorithm: key.algorithm().to_string(),
             fingerprint: fingerprint(key),
+            rules: self.rules.clone(),
             verdict: match finding {
                 KnownHostsMatch::Known => HostKeyVerdict::Known,
                 KnownHostsMatch::Unknown | KnownHostsMatch::BadCertificate(_) => {
@@ -240,29 +260,18 @@ pub async fn scan_host_key(
     target: &ConnectionTarget,
     pool: &super::ConnectionPool,
 ) -> Result<HostKey, LinkError> {
-    let ConnectionMethod::Ssh(hops) = &target.connection else {
-        return Err(no_ssh(target));
-    };
-    let Some((last, before)) = hops.split_last() else {
-        return Err(no_ssh(target));
-    };
-    let via = pool.bastion(&target.name, before).await?;
-    let mut inspector = pool.inspector(&target.name, last)?;
-    inspector.scan = true;
-    ssh::scan(&target.name, last, via, inspector).await
+    pool.shared().scan(target).boxed().await
 }
 
 /// Makes `key` the only one that the user's files of known hosts hold for the host. Other lines stay as they are.
 pub fn replace_known_host(target: &ConnectionTarget, key: &HostKey) -> Result<(), LinkError> {
-    let ConnectionMethod::Ssh(hops) = &target.connection else {
-        return Err(no_ssh(target));
-    };
-    let Some(last) = hops.last() else {
-        return Err(no_ssh(target));
-    };
-    let parsed = PublicKey::from_openssh(&key.line)
-        .map_err(|error| config(target, &format!("invalid host key: {}: {error}", key.line)))?;
-    let rules = &last.host_key;
+    let parsed = PublicKey::from_openssh(&key.line).map_err(|error| {
+        config(
+            &target.name,
+            &format!("invalid host key: {}: {error}", key.line),
+        )
+    })?;
+    let rules = &key.rules;
     known_hosts::replace(&rules.user_files, &key.name, &parsed, rules.hash).map_err(|error| {
         unreadable(
             &target.name,
@@ -272,16 +281,9 @@ pub fn replace_known_host(target: &ConnectionTarget, key: &HostKey) -> Result<()
     })
 }
 
-fn no_ssh(target: &ConnectionTarget) -> LinkError {
-    config(
-        target,
-        "can't fetch the host key: this host is not reached with the built-in SSH client",
-    )
-}
-
-fn config(target: &ConnectionTarget, message: &str) -> LinkError {
+pub(super) fn config(host: &str, message: &str) -> LinkError {
     LinkError::Config {
-        host: target.name.clone(),
+        host: host.to_owned(),
         message: message.to_owned(),
         hints: Vec::new(),
     }

@@ -1,9 +1,11 @@
 //! Private keys from files, read and decrypted once for all hosts.
 
 use super::error::LinkError;
+use super::rsa_signer::RsaSigner;
 use super::settings::SshPrompt;
+use kopsrun_safe_types::secret::Secret;
 use russh::keys::{
-    Certificate, PrivateKey, PublicKey, decode_secret_key, load_openssh_certificate,
+    Algorithm, Certificate, PrivateKey, PublicKey, decode_secret_key, load_openssh_certificate,
 };
 use std::collections::HashMap;
 use std::os::unix::fs::MetadataExt;
@@ -17,8 +19,10 @@ const TRIES: usize = 3;
 #[derive(Clone)]
 pub(super) struct SigningKey {
     pub key: Arc<PrivateKey>,
-    /// From `KEY-cert.pub` beside it.
-    pub certificate: Option<Certificate>,
+    /// Signs in place of `key`, if there is one.
+    pub rsa: Option<RsaSigner>,
+    /// For the ssh program, which reads the file itself.
+    pub passphrase: Option<Secret<String>>,
 }
 
 /// Why a file gives no key.
@@ -57,18 +61,59 @@ impl KeyRing {
         loaded.insert(path.to_owned(), result.clone());
         result
     }
+
+    /// Does [`Self::load`] on a thread that may block.
+    pub(super) async fn load_in_thread(
+        self: &Arc<Self>,
+        path: &Path,
+        prompt: &Arc<dyn SshPrompt>,
+    ) -> Result<SigningKey, KeyFault> {
+        let (ring, path, prompt) = (Arc::clone(self), path.to_owned(), Arc::clone(prompt));
+        tokio::task::spawn_blocking(move || ring.load(&path, prompt.as_ref()))
+            .await
+            .unwrap_or_else(|error| {
+                Err(KeyFault {
+                    missing: false,
+                    reason: error.to_string(),
+                    hints: Vec::new(),
+                })
+            })
+    }
 }
 
 /// The public half of a key file, if it can be had without the passphrase.
 pub(super) fn public_half(path: &Path) -> Option<PublicKey> {
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(".pub");
-    let text = std::fs::read_to_string(PathBuf::from(beside))
-        .or_else(|_| std::fs::read_to_string(path))
-        .ok()?;
-    PublicKey::from_openssh(text.trim())
-        .ok()
-        .or_else(|| Some(PrivateKey::from_openssh(&text).ok()?.public_key().clone()))
+    let text = std::fs::read_to_string(path).unwrap_or_default();
+    if let Ok(key) = PrivateKey::from_openssh(&text) {
+        return Some(key.public_key().clone());
+    }
+    let text = std::fs::read_to_string(with_suffix(path, ".pub")).unwrap_or(text);
+    PublicKey::from_openssh(text.trim()).ok()
+}
+
+/// Reads `KEY-cert.pub`. Returns `None` if there is no certificate beside the key.
+pub(super) fn read_certificate(path: &Path) -> Option<Certificate> {
+    load_openssh_certificate(with_suffix(path, "-cert.pub")).ok()
+}
+
+pub(super) fn needs_passphrase(path: &Path) -> bool {
+    std::fs::read_to_string(path).is_ok_and(|text| is_encrypted(&text))
+}
+
+/// Returns true if the file only names a key on a FIDO token. We can use such a key only through ssh-agent.
+pub(super) fn is_security_key(path: &Path) -> bool {
+    public_half(path).is_some_and(|key| {
+        matches!(
+            key.algorithm(),
+            Algorithm::SkEd25519 | Algorithm::SkEcdsaSha2NistP256
+        )
+    })
+}
+
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    name.into()
 }
 
 fn read(path: &Path, prompt: &dyn SshPrompt) -> Result<SigningKey, KeyFault> {
@@ -80,24 +125,28 @@ fn read(path: &Path, prompt: &dyn SshPrompt) -> Result<SigningKey, KeyFault> {
             "specify the private key, or add it to ssh-agent",
         ));
     }
-    let key = decode(path, &text, prompt)?;
-    let mut beside = path.as_os_str().to_owned();
-    beside.push("-cert.pub");
-    let certificate = load_openssh_certificate(PathBuf::from(beside)).ok();
+    let (key, passphrase) = decode(path, &text, prompt)?;
     Ok(SigningKey {
+        rsa: RsaSigner::new(&key),
         key: Arc::new(key),
-        certificate,
+        passphrase,
     })
 }
 
-fn decode(path: &Path, text: &str, prompt: &dyn SshPrompt) -> Result<PrivateKey, KeyFault> {
+fn decode(
+    path: &Path,
+    text: &str,
+    prompt: &dyn SshPrompt,
+) -> Result<(PrivateKey, Option<Secret<String>>), KeyFault> {
     if !is_encrypted(text) {
-        return decode_secret_key(text, None).map_err(|error| {
-            fault(
-                &format!("it can't be parsed: {error}"),
-                "use a private key in OpenSSH, PEM or PKCS#8 format",
-            )
-        });
+        return decode_secret_key(text, None)
+            .map(|key| (key, None))
+            .map_err(|error| {
+                fault(
+                    &format!("it can't be parsed: {error}"),
+                    "use a private key in OpenSSH, PEM or PKCS#8 format",
+                )
+            });
     }
     for attempt in 0..TRIES {
         let Some(passphrase) = prompt.passphrase(path, attempt > 0) else {
@@ -107,7 +156,7 @@ fn decode(path: &Path, text: &str, prompt: &dyn SshPrompt) -> Result<PrivateKey,
             ));
         };
         if let Ok(key) = decode_secret_key(text, Some(passphrase.expose())) {
-            return Ok(key);
+            return Ok((key, Some(passphrase)));
         }
     }
     Err(fault(
@@ -162,7 +211,6 @@ fn fault(reason: &str, hint: &str) -> KeyFault {
 mod tests {
     use super::*;
     use crate::settings::NoPrompt;
-    use kopsrun_safe_types::secret::Secret;
     use std::process::Command;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -215,6 +263,7 @@ mod tests {
                 public_half(&path).unwrap().key_data(),
                 "{name}"
             );
+            assert_eq!(loaded.rsa.is_some(), args.contains(&"rsa"), "{name}");
         }
     }
 

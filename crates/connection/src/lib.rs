@@ -31,24 +31,28 @@ mod known_hosts;
 mod pattern;
 mod pool;
 mod process;
+mod proxy_command;
 mod resolve;
+mod rsa_signer;
 mod send_window;
 mod settings;
 mod ssh;
 mod ssh_config;
 mod ssh_options;
+mod ssh_program;
 mod target;
 
 pub use error::{KnownAs, LinkError};
 pub use file_content::{BlobContent, BlobSource};
 pub use host_key::{HostKey, HostKeyVerdict, replace_known_host, scan_host_key};
 pub use pool::{ConnectionPool, ExecOutput, HostLink, HostStream, HostTunnel};
+pub use resolve::SharedRoute;
 pub use settings::{
     AgentBinaries, AgentProgram, ConnectionSettings, HostKeyPolicy, HostKeyQuestion, LocalAgent,
     NoPrompt, SshPrompt,
 };
 pub use ssh::SILENCE;
 pub use target::{
-    AddressFamily, AlgorithmLists, ConnectionMethod, ConnectionTarget, HostKeyRules, KeyFile,
-    SshAuth, SshHop, SshProgram,
+    AddressFamily, AlgorithmLists, AuthMethod, ConnectionMethod, ConnectionTarget, HostKeyRules,
+    KeyFile, ProxyCommand, SshAuth, SshHop, SshProgram,
 };

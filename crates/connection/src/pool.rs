@@ -4,13 +4,14 @@ use super::agent_binaries::AgentPrograms;
 use super::error::LinkError;
 use super::file_content::BlobSource;
 use super::host_connection::{HostConnection, TransportKind};
-use super::host_key::HostKeyInspector;
+use super::host_key::{self, HostKey, HostKeyInspector};
 use super::host_key_questions::HostKeyQuestions;
 use super::keys::KeyRing;
 use super::known_hosts::KnownHostsCache;
 use super::process;
 use super::settings::{ConnectionSettings, HostKeyPolicy, HostKeyQuestion};
 use super::ssh::{self, ConnectContext, SilenceFlag, SshSession, lock};
+use super::ssh_program::ProgramSession;
 use super::target::{ConnectionMethod, ConnectionTarget, SshHop, SshProgram};
 use russh::ChannelOpenFailure;
 use std::collections::HashMap;
@@ -46,6 +47,8 @@ pub(super) struct SharedPool {
     bastion_states: Mutex<HashMap<String, Arc<BastionState>>>,
     /// Hosts behind each bastion, in the order in which they came.
     behind: Mutex<HashMap<String, Vec<String>>>,
+    /// Our failed logins that the ssh program may do better, by [`login_name`]. They aren't repeated, or sshd would block the controller.
+    left_to_program: Mutex<HashMap<String, LinkError>>,
     links: Mutex<HashMap<String, HostLink>>,
     programs: OnceCell<Result<Arc<AgentPrograms>, String>>,
 }
@@ -109,6 +112,7 @@ impl ConnectionPool {
             bastions: Mutex::default(),
             bastion_states: Mutex::default(),
             behind: Mutex::default(),
+            left_to_program: Mutex::default(),
             links: Mutex::default(),
             programs: OnceCell::new(),
         }))
@@ -150,9 +154,7 @@ impl ConnectionPool {
 
     /// From now on the host may present only the key with this fingerprint, also where host keys aren't checked.
     pub async fn pin_host_key(&self, target: &ConnectionTarget, fingerprint: &str) {
-        if let ConnectionMethod::Ssh(hops) = &target.connection
-            && let Some(last) = hops.last()
-        {
+        if let Some(last) = target.connection.last_hop() {
             lock(&self.0.pinned_keys).insert(pin_name(&target.name, last), fingerprint.to_owned());
         }
         // An earlier connection may lead to another machine.
@@ -164,31 +166,166 @@ impl ConnectionPool {
         }
     }
 
-    pub(super) fn inspector(
-        &self,
-        host: &str,
-        hop: &SshHop,
-    ) -> Result<HostKeyInspector, LinkError> {
-        self.0.inspector(host, hop)
-    }
-
-    /// The connection to the last of these bastions; None when there are none.
-    pub(super) async fn bastion(
-        &self,
-        host: &str,
-        hops: &[SshHop],
-    ) -> Result<Option<Arc<SshSession>>, LinkError> {
-        self.0.bastion(host, hops).await
+    pub(super) fn shared(&self) -> &SharedPool {
+        &self.0
     }
 }
 
-/// The bastions on the way to a host are connected under its name too, and have other keys.
+/// A bastion may have the name of a host in the inventory, and another key.
 fn pin_name(host: &str, hop: &SshHop) -> String {
     format!("{host} {} {}", hop.address, hop.port)
 }
 
+fn login_name(hop: &SshHop) -> String {
+    format!("{}@{} {:?}", hop.user, ssh::address(hop), hop.auth)
+}
+
 impl SharedPool {
-    pub(super) async fn bastion(
+    /// Connects to a host and logs in.
+    pub(super) async fn connect(
+        &self,
+        target: &ConnectionTarget,
+        silence: &SilenceFlag,
+    ) -> Result<TransportKind, LinkError> {
+        let host = &target.name;
+        match &target.connection {
+            ConnectionMethod::Local => Ok(TransportKind::Local),
+            ConnectionMethod::Program(program) => self.connect_program(host, program).await,
+            ConnectionMethod::Ssh(hops) => {
+                let own = async {
+                    let (last, via) = self.reach_last_hop(host, hops).await?;
+                    // The agent's program is read and hashed while the host shakes hands.
+                    let connecting = self.hop(host, host, last, via, Some(silence));
+                    let (ssh, _) = tokio::join!(connecting, self.programs());
+                    Ok(TransportKind::Ssh(Arc::new(ssh?)))
+                };
+                self.fall_back(target, hops, own.await, |program| {
+                    self.connect_program(host, program)
+                })
+                .await
+            }
+        }
+    }
+
+    /// Returns the key that a host presents.
+    pub(super) async fn scan(&self, target: &ConnectionTarget) -> Result<HostKey, LinkError> {
+        let host = &target.name;
+        match &target.connection {
+            ConnectionMethod::Local => Err(host_key::config(
+                host,
+                "it has a local connection, and no host key",
+            )),
+            ConnectionMethod::Program(program) => self.scan_by_program(host, program).await,
+            ConnectionMethod::Ssh(hops) => {
+                let own = async {
+                    let (last, via) = self.reach_last_hop(host, hops).await?;
+                    let mut inspector = self.inspector(host, last)?;
+                    inspector.scan = true;
+                    ssh::scan(host, last, via, inspector).await
+                };
+                self.fall_back(target, hops, own.await, |program| {
+                    self.scan_by_program(host, program)
+                })
+                .await
+            }
+        }
+    }
+
+    /// Returns the host's own hop, and the connection to its bastion.
+    async fn reach_last_hop<'a>(
+        &self,
+        host: &str,
+        hops: &'a [SshHop],
+    ) -> Result<(&'a SshHop, Option<Arc<SshSession>>), LinkError> {
+        let Some((last, before)) = hops.split_last() else {
+            return Err(host_key::config(host, "no SSH address is configured"));
+        };
+        Ok((last, self.bastion(host, before).await?))
+    }
+
+    /// Repeats with the ssh program what our own SSH could not do for want of a login. If ssh is missing or can't log in either, our
+    /// error stands, because it says more.
+    async fn fall_back<'a, T, F: Future<Output = Result<T, LinkError>>>(
+        &self,
+        target: &'a ConnectionTarget,
+        hops: &[SshHop],
+        own: Result<T, LinkError>,
+        by_program: impl FnOnce(&'a SshProgram) -> F,
+    ) -> Result<T, LinkError> {
+        let Err(refusal) = own else { return own };
+        let LinkError::AuthFailed { offered, .. } = refusal.without_bastion() else {
+            return Err(refusal);
+        };
+        if !hops.iter().any(|hop| hop.auth.can_program_do_more(offered)) {
+            return Err(refusal);
+        }
+
+        if let Some(program) = &target.fallback {
+            let result = Box::pin(by_program(program)).await;
+            let cause = result.as_ref().err().map(LinkError::without_bastion);
+            if !matches!(
+                cause,
+                Some(LinkError::AuthFailed { .. } | LinkError::Config { .. })
+            ) {
+                return result;
+            }
+        }
+        // The next attempt begins with our own SSH again: the key may be authorized by then.
+        let mut left = lock(&self.left_to_program);
+        for hop in hops {
+            left.remove(&login_name(hop));
+        }
+        Err(refusal)
+    }
+
+    async fn connect_program(
+        &self,
+        host: &str,
+        program: &SshProgram,
+    ) -> Result<TransportKind, LinkError> {
+        let session = {
+            let _attempt = self.questions.begin_attempt();
+            let _permit = self.sockets.acquire().await;
+            ProgramSession::configure(host, program, &self.settings).await?
+        };
+        let attempt = || async {
+            let _attempt = self.questions.begin_attempt();
+            let _permit = self.sockets.acquire().await;
+            let handshakes = self.handshakes(session.handshake_queue());
+            let _handshake = handshakes.acquire().await;
+            let inspector = self.inspector(host, session.hop())?;
+            session
+                .clone()
+                .connect(inspector, &self.keys, &self.settings)
+                .await
+        };
+        let connected = self
+            .ask_about_unknown_key(host, session.hop(), attempt)
+            .await?;
+        Ok(TransportKind::Program(Arc::new(connected)))
+    }
+
+    async fn scan_by_program(
+        &self,
+        host: &str,
+        program: &SshProgram,
+    ) -> Result<HostKey, LinkError> {
+        let session = ProgramSession::configure(host, program, &self.settings).await?;
+        session.scan(&self.inspector(host, session.hop())?).await
+    }
+
+    /// Returns the permits for handshakes with one sshd.
+    pub(super) fn handshakes(&self, queue: &str) -> Arc<Semaphore> {
+        let most = self.settings.parallel_per_address.max(1);
+        Arc::clone(
+            lock(&self.handshakes)
+                .entry(queue.to_owned())
+                .or_insert_with(|| Arc::new(Semaphore::new(most))),
+        )
+    }
+
+    /// The connection to the last of these bastions; None when there are none.
+    async fn bastion(
         &self,
         host: &str,
         hops: &[SshHop],
@@ -209,7 +346,7 @@ impl SharedPool {
                     .or_default(),
             );
             let state = Arc::clone(lock(&self.bastion_states).entry(way.clone()).or_default());
-            let ssh = self.share_bastion(host, hop, via, &place, &state).await;
+            let ssh = self.share_bastion(hop, via, &place, &state).await;
             via = Some(ssh.map_err(|error| LinkError::Jump {
                 host: host.to_owned(),
                 via: format!("{}@{}", hop.user, hop.alias),
@@ -222,7 +359,6 @@ impl SharedPool {
     /// The connection in `place`, or a new one.
     async fn share_bastion(
         &self,
-        host: &str,
         hop: &SshHop,
         via: Option<Arc<SshSession>>,
         place: &BastionSlot,
@@ -234,7 +370,7 @@ impl SharedPool {
             if let Some(ssh) = place.as_ref().filter(|ssh| !ssh.is_closed()) {
                 return Ok(Arc::clone(ssh));
             }
-            let result = self.hop(host, "(bastion)", hop, via, None).await;
+            let result = self.hop(&hop.alias, "(bastion)", hop, via, None).await;
             match &result {
                 Ok(_) => state.has_answered.store(true, Ordering::Relaxed),
                 Err(error) if error.is_down() && !state.has_answered.load(Ordering::Relaxed) => {
@@ -276,7 +412,7 @@ impl SharedPool {
     }
 
     /// Connects and logs in. `label` names the server in the question about its unknown key.
-    pub(super) async fn hop(
+    async fn hop(
         &self,
         host: &str,
         label: &str,
@@ -284,23 +420,46 @@ impl SharedPool {
         via: Option<Arc<SshSession>>,
         silence: Option<&SilenceFlag>,
     ) -> Result<SshSession, LinkError> {
-        let first = self.try_hop(host, hop, via.clone(), silence).await;
+        let login = login_name(hop);
+        if let Some(refusal) = lock(&self.left_to_program).get(&login) {
+            return Err(refusal.clone());
+        }
+        let attempt = || self.try_hop(host, hop, via.clone(), silence);
+        let result = self.ask_about_unknown_key(label, hop, attempt).await;
+        if let Err(refusal @ LinkError::AuthFailed { offered, .. }) = &result
+            && hop.auth.can_program_do_more(offered)
+        {
+            lock(&self.left_to_program).insert(login, refusal.clone());
+        }
+        result
+    }
+
+    /// Makes the attempt. If it meets an unknown host key that a person then trusts, makes it again.
+    async fn ask_about_unknown_key<T, F: Future<Output = Result<T, LinkError>>>(
+        &self,
+        label: &str,
+        hop: &SshHop,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, LinkError> {
+        let first = attempt().await;
         let key = match &first {
             Err(LinkError::UnknownHostKey {
                 name,
                 algorithm,
                 fingerprint,
                 ..
-            }) if hop.host_key.policy == HostKeyPolicy::Ask => HostKeyQuestion {
-                host: label.to_owned(),
-                name: name.clone(),
-                algorithm: algorithm.to_string(),
-                fingerprint: fingerprint.clone(),
-            },
+            }) if hop.host_key.policy == HostKeyPolicy::Ask && !fingerprint.is_empty() => {
+                HostKeyQuestion {
+                    host: label.to_owned(),
+                    name: name.clone(),
+                    algorithm: algorithm.to_string(),
+                    fingerprint: fingerprint.clone(),
+                }
+            }
             _ => return first,
         };
         if self.questions.ask(key).await {
-            self.try_hop(host, hop, via, silence).await
+            attempt().await
         } else {
             first
         }
@@ -316,12 +475,7 @@ impl SharedPool {
         let _attempt = self.questions.begin_attempt();
         let _permit = self.sockets.acquire().await;
         let inspector = self.inspector(host, hop)?;
-        let most = self.settings.parallel_per_address.max(1);
-        let handshakes = Arc::clone(
-            lock(&self.handshakes)
-                .entry(ssh::address(hop))
-                .or_insert_with(|| Arc::new(Semaphore::new(most))),
-        );
+        let handshakes = self.handshakes(&hop.handshake_queue());
         let around = ConnectContext {
             host,
             settings: &self.settings,
@@ -430,35 +584,11 @@ impl HostLink {
 
     /// Runs a command line by the login shell, without the agent.
     pub async fn exec(&self, command: &str, stdin: Option<&[u8]>) -> Result<ExecOutput, LinkError> {
-        match (self.0.carrier().await?, &self.0.target.connection) {
-            (TransportKind::Ssh(ssh), _) => ssh.exec(command, stdin).await,
-            (TransportKind::Program, ConnectionMethod::Program(program)) => {
-                self.exec_by_program(program, command, stdin).await
-            }
-            _ => process::exec_local(self.name(), command, stdin).await,
+        match self.0.carrier().await? {
+            TransportKind::Ssh(ssh) => ssh.exec(command, stdin).await,
+            TransportKind::Program(program) => program.exec(command, stdin).await,
+            TransportKind::Local => process::exec_local(self.name(), command, stdin).await,
         }
-    }
-
-    async fn exec_by_program(
-        &self,
-        program: &SshProgram,
-        command: &str,
-        stdin: Option<&[u8]>,
-    ) -> Result<ExecOutput, LinkError> {
-        let process = process::ssh(self.name(), program, &[], Some(command))?;
-        let output = process::exec(process, stdin)
-            .await
-            .map_err(|error| LinkError::Lost {
-                host: self.name().to_owned(),
-                doing: "running a command".to_owned(),
-                reason: error.to_string(),
-            })?;
-        // 255 is ssh's own, unless the command says it too: then it has said something, or nothing at all.
-        let said = String::from_utf8_lossy(&output.stderr);
-        if output.rc == 255 && output.stdout.is_empty() && !said.trim().is_empty() {
-            return Err(process::ssh_error(self.name(), program, said.trim()));
-        }
-        Ok(output)
     }
 
     /// A TCP connection made by the host: by its sshd where that forwards, else by the agent.
@@ -490,7 +620,7 @@ impl HostLink {
                 }
             }
             // `ssh -W` would show a refusal only as a stream that ends.
-            TransportKind::Ssh(_) | TransportKind::Program => {
+            TransportKind::Ssh(_) | TransportKind::Program(_) => {
                 self.0.agent().await?.open_tunnel(address, port).await
             }
             TransportKind::Local => {
@@ -522,19 +652,15 @@ impl HostLink {
             message,
             hints: vec![hint.to_owned()],
         };
-        match (self.0.carrier().await?, &self.0.target.connection) {
-            (TransportKind::Ssh(ssh), _) => ssh.subsystem(name).await?.ok_or_else(|| {
+        match self.0.carrier().await? {
+            TransportKind::Ssh(ssh) => ssh.subsystem(name).await?.ok_or_else(|| {
                 none(
                     format!("its sshd has no subsystem '{name}'"),
                     "add it to sshd_config, for example: Subsystem sftp internal-sftp",
                 )
             }),
-            (TransportKind::Program, ConnectionMethod::Program(program)) => {
-                let extra = ["-s".to_owned()];
-                let process = process::ssh(self.name(), program, &extra, Some(name))?;
-                Ok(process::tunnel(process))
-            }
-            _ => Err(none(
+            TransportKind::Program(program) => Ok(process::tunnel(program.start(&["-s"], name)?)),
+            TransportKind::Local => Err(none(
                 "this host has a local connection, not SSH".to_owned(),
                 "use a local directory instead",
             )),

@@ -1,23 +1,23 @@
 //! From inventory variables and ssh_config to a [`ConnectionTarget`].
 
+mod hops;
 mod parse_values;
+mod program;
+mod proxy;
 mod rules;
+mod shared_route;
+
+pub(super) use program::apply_effective_config;
+pub use shared_route::SharedRoute;
 
 use super::error::LinkError;
 use super::settings::ConnectionSettings;
-use super::ssh_config::{self, ConfigQuery, SshConfigOptions};
+use super::ssh_config::{self, SshConfigOptions};
 use super::ssh_options::{self, RawArgs};
-use super::target::{
-    AddressFamily, AlgorithmLists, ConnectionMethod, ConnectionTarget, KeyFile, SshHop, SshProgram,
-};
+use super::target::{ConnectionMethod, ConnectionTarget, KeyFile, SshHop};
+use hops::HopBuilder;
 use kopsrun_safe_types::secret::Secret;
-use parse_values::{PercentTokens, jump_list, number, parse_jump, seconds};
-use rules::{auth, host_key_rules};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
-
-/// Bastions that need bastions: deeper is a loop.
-const MAX_HOPS: usize = 8;
 
 type ConnectionVars<'a> = dyn Fn(&str) -> Option<String> + 'a;
 
@@ -34,21 +34,22 @@ impl ConnectionTarget {
             vars,
             settings,
         };
-        let connection = resolver.connection().map_err(|fault| LinkError::Config {
-            host: name.to_owned(),
-            message: fault.0,
-            hints: fault.1,
-        })?;
-        Ok(Self {
-            name: name.to_owned(),
-            connection,
-            remote_tmp: resolver.var(&["ansible_remote_tmp"]),
-        })
+        resolver.target().map_err(|fault| fault.into_error(name))
     }
 }
 
 /// Message and hints.
 struct ResolveError(String, Vec<String>);
+
+impl ResolveError {
+    fn into_error(self, host: &str) -> LinkError {
+        LinkError::Config {
+            host: host.to_owned(),
+            message: self.0,
+            hints: self.1,
+        }
+    }
+}
 
 impl From<String> for ResolveError {
     fn from(message: String) -> Self {
@@ -74,6 +75,20 @@ struct InventoryConnection {
     key: Option<PathBuf>,
 }
 
+impl InventoryConnection {
+    /// Returns the options that come before all files.
+    fn first_options(&self) -> SshConfigOptions {
+        let mut options = SshConfigOptions::default();
+        for (keyword, value) in &self.options {
+            options.set(keyword, vec![value.clone()]);
+        }
+        for (keyword, args) in &self.raw.options {
+            options.set(keyword, args.clone());
+        }
+        options
+    }
+}
+
 impl TargetResolver<'_> {
     fn var(&self, names: &[&str]) -> Option<String> {
         names
@@ -86,13 +101,20 @@ impl TargetResolver<'_> {
             })
     }
 
-    fn connection(&self) -> Result<ConnectionMethod, ResolveError> {
+    fn target(&self) -> Result<ConnectionTarget, ResolveError> {
+        let mut target = ConnectionTarget {
+            name: self.name.to_owned(),
+            connection: ConnectionMethod::Local,
+            remote_tmp: self.var(&["ansible_remote_tmp"]),
+            configured_user: None,
+            fallback: None,
+        };
         match self
             .var(&["ansible_connection"])
             .as_deref()
             .map(|c| c.trim_start_matches("ansible.builtin."))
         {
-            Some("local") => return Ok(ConnectionMethod::Local),
+            Some("local") => return Ok(target),
             None | Some("ssh" | "smart" | "paramiko" | "paramiko_ssh") => {}
             Some(other) => {
                 let hint = "the supported connections are ssh and local".to_owned();
@@ -102,43 +124,29 @@ impl TargetResolver<'_> {
                 ));
             }
         }
+
         let wanted = self.inventory_connection()?;
-        let mut unhonoured = wanted.raw.unhonoured.clone();
+        let mut way = HopBuilder::new(self.settings, wanted.raw.config_file.as_deref());
+        way.unhonoured.clone_from(&wanted.raw.unhonoured);
         if let Some(program) = self.var(&["ansible_ssh_executable"]) {
-            unhonoured.push(format!("ansible_ssh_executable {program}"));
+            way.unhonoured
+                .push(format!("ansible_ssh_executable {program}"));
         }
-        let mut options = SshConfigOptions::default();
-        for (keyword, value) in &wanted.options {
-            options.set(keyword, vec![value.clone()]);
+        let options = way.add(&wanted.host, wanted.first_options(), None, 0)?;
+        target.configured_user = options.first_argument("user").map(str::to_owned);
+
+        let mut hops = way.hops;
+        if let Some(last) = hops.last_mut() {
+            self.finish(last, &wanted);
         }
-        for (keyword, args) in &wanted.raw.options {
-            options.set(keyword, args.clone());
+        if way.unhonoured.is_empty() {
+            target.fallback = self.program(&wanted, &hops, "this login".to_owned()).ok();
+            target.connection = ConnectionMethod::Ssh(hops);
+        } else {
+            let program = self.program(&wanted, &hops, way.unhonoured.join(", "))?;
+            target.connection = ConnectionMethod::Program(program);
         }
-        let mut way = HopBuilder {
-            resolver: self,
-            config_file: wanted.raw.config_file.as_deref(),
-            hops: Vec::new(),
-            unhonoured,
-        };
-        way.add(&wanted.host, options, None, 0)?;
-        let HopBuilder {
-            mut hops,
-            unhonoured,
-            ..
-        } = way;
-        let last = hops
-            .last_mut()
-            .ok_or_else(|| "no SSH address is configured".to_owned())?;
-        self.finish(last, &wanted);
-        if unhonoured.is_empty() {
-            return Ok(ConnectionMethod::Ssh(hops));
-        }
-        let last = last.clone();
-        Ok(ConnectionMethod::Program(self.program(
-            &wanted,
-            &last,
-            &unhonoured,
-        )))
+        Ok(target)
     }
 
     fn inventory_connection(&self) -> Result<InventoryConnection, ResolveError> {
@@ -148,8 +156,18 @@ impl TargetResolver<'_> {
             options.extend(value.map(|value| (keyword.to_owned(), value)));
         };
         option("port", self.var(&["ansible_port", "ansible_ssh_port"]));
+        let destination = self
+            .var(&["ansible_host", "ansible_ssh_host"])
+            .unwrap_or_else(|| self.name.to_owned());
+        let (written_user, host) = match destination.rsplit_once('@') {
+            Some((user, host)) => (Some(user.to_owned()), host),
+            None => (None, destination.as_str()),
+        };
         let user = self.var(&["ansible_user", "ansible_ssh_user"]);
-        option("user", user.or_else(|| settings.user.clone()));
+        option(
+            "user",
+            user.or_else(|| settings.user.clone()).or(written_user),
+        );
         option(
             "connecttimeout",
             self.var(&["ansible_ssh_timeout", "ansible_timeout"]),
@@ -193,9 +211,7 @@ impl TargetResolver<'_> {
             ])
             .map(Secret::new);
         Ok(InventoryConnection {
-            host: self
-                .var(&["ansible_host", "ansible_ssh_host"])
-                .unwrap_or_else(|| self.name.to_owned()),
+            host: host.to_owned(),
             password: password.or_else(|| settings.password.clone()),
             words,
             raw,
@@ -208,12 +224,15 @@ impl TargetResolver<'_> {
     fn finish(&self, hop: &mut SshHop, wanted: &InventoryConnection) {
         hop.auth.password.clone_from(&wanted.password);
         if let Some(path) = &wanted.key {
-            hop.auth.keys.retain(|key| key.path != *path);
+            hop.auth
+                .keys
+                .retain(|key| key.path != *path && !key.is_default);
             hop.auth.keys.insert(
                 0,
                 KeyFile {
                     path: path.clone(),
                     required: true,
+                    is_default: false,
                 },
             );
         }
@@ -226,51 +245,6 @@ impl TargetResolver<'_> {
         }
         if self.settings.accept_new.contains(self.name) {
             hop.host_key.replace = true;
-        }
-    }
-
-    fn program(
-        &self,
-        wanted: &InventoryConnection,
-        hop: &SshHop,
-        unhonoured: &[String],
-    ) -> SshProgram {
-        let mut args = vec!["-T".to_owned()];
-        let mut option = |text: String| args.extend(["-o".to_owned(), text]);
-        for (keyword, value) in &wanted.options {
-            option(format!("{keyword}={value}"));
-        }
-        if let Some(key) = &wanted.key {
-            option(format!("IdentityFile=\"{}\"", key.display()));
-        }
-        // A second question would find nobody who answers.
-        let asks = if wanted.password.is_none() {
-            "BatchMode=yes"
-        } else {
-            "NumberOfPasswordPrompts=1"
-        };
-        option(asks.to_owned());
-        if hop.host_key.replace {
-            option("StrictHostKeyChecking=accept-new".to_owned());
-        }
-        if let (Some(file), None) = (&self.settings.ssh_config, &wanted.raw.config_file) {
-            args.extend(["-F".to_owned(), file.display().to_string()]);
-        }
-        args.extend(wanted.words.iter().cloned());
-        args.extend([
-            "-o".to_owned(),
-            format!("ConnectTimeout={}", hop.connect_timeout.as_secs().max(1)),
-        ]);
-        args.extend(["--".to_owned(), wanted.host.clone()]);
-        let ssh = self.var(&["ansible_ssh_executable"]).map(PathBuf::from);
-        SshProgram {
-            ssh: ssh.unwrap_or_else(|| self.settings.ssh_program.clone()),
-            args,
-            address: format!("{}:{}", hop.address, hop.port),
-            user: hop.user.clone(),
-            because: unhonoured.join(", "),
-            connect_timeout: hop.connect_timeout,
-            password: wanted.password.clone(),
         }
     }
 
@@ -291,142 +265,6 @@ fn tilde(path: &str, home: &Path) -> PathBuf {
         Some(rest) => home.join(rest),
         None if path == "~" => home.to_owned(),
         None => PathBuf::from(path),
-    }
-}
-
-/// The bastions and the host, built from the host backwards.
-struct HopBuilder<'a> {
-    resolver: &'a TargetResolver<'a>,
-    config_file: Option<&'a Path>,
-    hops: Vec<SshHop>,
-    unhonoured: Vec<String>,
-}
-
-impl HopBuilder<'_> {
-    /// Adds everything that leads to `alias`, then `alias` itself. `jumps` overrides its own ProxyJump.
-    fn add(
-        &mut self,
-        alias: &str,
-        mut options: SshConfigOptions,
-        jumps: Option<&[String]>,
-        depth: usize,
-    ) -> Result<(), ResolveError> {
-        if depth > MAX_HOPS {
-            let hint =
-                "ProxyJump probably forms a loop: set `ProxyJump none` for the bastion".to_owned();
-            return Err(ResolveError(
-                format!("more than {MAX_HOPS} bastions on the way to {alias}"),
-                vec![hint],
-            ));
-        }
-        self.read_files(alias, &mut options)?;
-        let own: Vec<String>;
-        let jumps = match jumps {
-            Some(jumps) => jumps,
-            None => {
-                own = options
-                    .first_argument("proxyjump")
-                    .map(jump_list)
-                    .unwrap_or_default();
-                &own
-            }
-        };
-        if let Some((last, rest)) = jumps.split_last() {
-            let (name, set) = parse_jump(last)?;
-            let mut jump_options = SshConfigOptions::default();
-            for (keyword, value) in set {
-                jump_options.set(keyword, vec![value]);
-            }
-            let explicit = (!rest.is_empty()).then_some(rest);
-            self.add(&name, jump_options, explicit, depth + 1)?;
-        }
-        self.unhonoured.append(&mut options.unhonoured);
-        let hop = self.hop(alias, &options)?;
-        self.hops.push(hop);
-        Ok(())
-    }
-
-    fn read_files(&self, alias: &str, options: &mut SshConfigOptions) -> Result<(), ResolveError> {
-        let settings = self.resolver.settings;
-        let query = ConfigQuery {
-            original: alias,
-            local_user: &settings.local_user,
-            home: &settings.home,
-        };
-        let user_folder = settings.home.join(".ssh");
-        match self.config_file.or(settings.ssh_config.as_deref()) {
-            Some(file) if file.as_os_str() == "none" => Ok(()),
-            Some(file) => ssh_config::read(
-                &tilde(&file.to_string_lossy(), &settings.home),
-                true,
-                &user_folder,
-                &query,
-                options,
-            ),
-            None => ssh_config::read(
-                &user_folder.join("config"),
-                false,
-                &user_folder,
-                &query,
-                options,
-            )
-            .and_then(|()| {
-                let file = &settings.system_ssh_config;
-                let folder = file.parent().unwrap_or(Path::new("/"));
-                ssh_config::read(file, false, folder, &query, options)
-            }),
-        }
-        .map_err(ResolveError::from)
-    }
-
-    fn hop(&mut self, alias: &str, options: &SshConfigOptions) -> Result<SshHop, ResolveError> {
-        let settings = self.resolver.settings;
-        let user = options
-            .first_argument("user")
-            .unwrap_or(&settings.local_user)
-            .to_owned();
-        let port = number(options, "port", 22)?;
-        let mut tokens = PercentTokens {
-            alias,
-            address: alias.to_owned(),
-            port,
-            user: &user,
-            settings,
-            unknown: Vec::new(),
-        };
-        let address = match options.first_argument("hostname") {
-            Some(text) => tokens.expand(text),
-            None => alias.to_owned(),
-        };
-        tokens.address.clone_from(&address);
-        let hop = SshHop {
-            alias: alias.to_owned(),
-            auth: auth(options, &mut tokens),
-            host_key: host_key_rules(options, &mut tokens)?,
-            algorithms: AlgorithmLists {
-                ciphers: options.first_argument("ciphers").map(str::to_owned),
-                macs: options.first_argument("macs").map(str::to_owned),
-                kex: options.first_argument("kexalgorithms").map(str::to_owned),
-                host_keys: options
-                    .first_argument("hostkeyalgorithms")
-                    .map(str::to_owned),
-            },
-            family: match options.first_argument("addressfamily") {
-                Some("inet") => Some(AddressFamily::V4),
-                Some("inet6") => Some(AddressFamily::V6),
-                _ => None,
-            },
-            connect_timeout: seconds(options, "connecttimeout")?
-                .unwrap_or(settings.connect_timeout),
-            alive_interval: seconds(options, "serveraliveinterval")?
-                .unwrap_or(Duration::from_secs(15)),
-            alive_count: number(options, "serveralivecountmax", 3)?,
-            address,
-            port,
-            user: user.clone(),
-        };
-        self.unhonoured.append(&mut tokens.unknown);
-        Ok(hop)
     }
 }
 

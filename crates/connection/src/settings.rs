@@ -34,7 +34,7 @@ pub struct ConnectionSettings {
     pub parallel_sockets: usize,
     /// How many handshakes may be under way with one address or bastion (sshd drops some above `MaxStartups` 10).
     pub parallel_per_address: usize,
-    /// Inventory names of hosts whose new or changed key is accepted and written down.
+    /// Inventory names of hosts, and names of bastions, whose new or changed key is accepted and written down.
     pub accept_new: BTreeSet<String>,
     /// Wins over ssh_config's StrictHostKeyChecking.
     pub host_key_policy: Option<HostKeyPolicy>,
@@ -45,6 +45,8 @@ pub struct ConnectionSettings {
     pub ssh_auth_sock: Option<PathBuf>,
     /// The ssh program for options that we can't honour.
     pub ssh_program: PathBuf,
+    /// Runs a ProxyCommand: `$SHELL`.
+    pub shell: PathBuf,
     /// `-u`: where the inventory names no user.
     pub user: Option<String>,
     /// `-k`: where the inventory names no password.
@@ -77,6 +79,7 @@ impl ConnectionSettings {
             local_agent: None,
             ssh_auth_sock: None,
             ssh_program: PathBuf::from("ssh"),
+            shell: PathBuf::from("/bin/sh"),
             user: None,
             password: None,
             private_key: None,

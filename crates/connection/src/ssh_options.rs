@@ -16,15 +16,26 @@ pub(super) struct RawArgs {
 const WITH_VALUE: &str = "BbcDEeFIiJLlmOoPpQRSWw";
 
 /// Options that mean nothing for what we do: verbosity, compression, terminals, multiplexing.
-const POINTLESS: &str = "AaCgKkMnNqstTvXxYyES";
+const POINTLESS: &str = "AaCgkMnNqstTvXxYyE";
 
 /// Takes arguments apart; the words are already split.
 pub(super) fn parse(words: &[String]) -> Result<RawArgs, String> {
+    let (raw, operands) = parse_with_operands(words)?;
+    match operands.first() {
+        Some(word) => Err(format!("{word} is not an ssh option")),
+        None => Ok(raw),
+    }
+}
+
+/// Also returns the words that are no options: the destination, and a command.
+pub(super) fn parse_with_operands(words: &[String]) -> Result<(RawArgs, Vec<&str>), String> {
     let mut raw = RawArgs::default();
+    let mut operands = Vec::new();
     let mut words = words.iter();
     while let Some(word) = words.next() {
         let Some(mut letters) = word.strip_prefix('-').filter(|rest| !rest.is_empty()) else {
-            return Err(format!("{word} is not an ssh option"));
+            operands.push(word.as_str());
+            continue;
         };
         while let Some(letter) = letters.chars().next() {
             letters = &letters[letter.len_utf8()..];
@@ -44,7 +55,7 @@ pub(super) fn parse(words: &[String]) -> Result<RawArgs, String> {
             break;
         }
     }
-    Ok(raw)
+    Ok((raw, operands))
 }
 
 impl RawArgs {
@@ -56,6 +67,7 @@ impl RawArgs {
     fn flag(&mut self, letter: char) {
         match letter {
             '4' => self.push("addressfamily", "inet"),
+            'K' => self.push("gssapiauthentication", "yes"),
             '6' => self.push("addressfamily", "inet6"),
             _ if POINTLESS.contains(letter) => {}
             _ => self.unhonoured.push(format!("-{letter}")),
@@ -74,6 +86,8 @@ impl RawArgs {
             'J' => self.push("proxyjump", value),
             'l' => self.push("user", value),
             'p' => self.push("port", value),
+            'P' => self.push("tag", value),
+            'S' => self.push("controlpath", value),
             'c' => self.push("ciphers", value),
             'm' => self.push("macs", value),
             _ if POINTLESS.contains(letter) => {}

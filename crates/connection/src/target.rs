@@ -1,5 +1,6 @@
 //! How one host is reached.
 
+use super::keys::is_security_key;
 use super::settings::HostKeyPolicy;
 use kopsrun_safe_types::secret::Secret;
 use std::path::PathBuf;
@@ -13,6 +14,10 @@ pub struct ConnectionTarget {
     pub connection: ConnectionMethod,
     /// `ansible_remote_tmp`: the last place that is tried for the agent.
     pub remote_tmp: Option<String>,
+    /// The login user, if the inventory, an option or ssh_config names one.
+    pub configured_user: Option<String>,
+    /// Tried if our own SSH can't log in, and ssh has another means: see [`SshAuth::can_program_do_more`].
+    pub fallback: Option<Box<SshProgram>>,
 }
 
 /// The way to a host.
@@ -23,23 +28,31 @@ pub enum ConnectionMethod {
     /// Our own SSH: the bastions in order, then the host itself. Never empty.
     Ssh(Vec<SshHop>),
     /// The ssh program, because of options that we can't honour.
-    Program(SshProgram),
+    Program(Box<SshProgram>),
 }
 
 impl ConnectionMethod {
-    /// Returns whether our own SSH would accept any key of the host: its policy says so, or it has nowhere to remember a key that it accepts.
+    /// Returns the host's own hop. `None` for a local connection.
+    pub fn last_hop(&self) -> Option<&SshHop> {
+        match self {
+            Self::Local => None,
+            Self::Ssh(hops) => hops.last(),
+            Self::Program(program) => Some(&program.hop),
+        }
+    }
+
+    /// Returns whether any key of the host would be accepted: its policy says so, or there is nowhere to remember a key that is accepted.
     pub fn accepts_any_host_key(&self) -> bool {
-        let Self::Ssh(hops) = self else {
-            return false;
-        };
-        hops.last().map(|hop| &hop.host_key).is_some_and(|rules| {
-            let forgets = rules
-                .user_files
-                .iter()
-                .all(|file| file.as_os_str() == "/dev/null");
-            rules.policy == HostKeyPolicy::Off
-                || rules.policy == HostKeyPolicy::AcceptNew && forgets
-        })
+        self.last_hop()
+            .map(|hop| &hop.host_key)
+            .is_some_and(|rules| {
+                let forgets = rules
+                    .user_files
+                    .iter()
+                    .all(|file| file.as_os_str() == "/dev/null");
+                rules.policy == HostKeyPolicy::Off
+                    || rules.policy == HostKeyPolicy::AcceptNew && forgets
+            })
     }
 }
 
@@ -61,6 +74,28 @@ pub struct SshHop {
     /// Zero: no keepalive.
     pub alive_interval: Duration,
     pub alive_count: usize,
+    /// Takes the place of the TCP connection. Only the first hop has one.
+    pub proxy: Option<ProxyCommand>,
+}
+
+impl SshHop {
+    /// Returns a name for the sshd that counts this hop's handshakes. Hosts with the same ProxyCommand probably share a bastion.
+    pub(super) fn handshake_queue(&self) -> String {
+        match &self.proxy {
+            Some(proxy) => proxy.template.clone(),
+            None => super::ssh::address(self),
+        }
+    }
+}
+
+/// A program whose standard input and output lead to an sshd. It may contain a password, so no message shows it.
+#[derive(Debug, Clone)]
+pub struct ProxyCommand {
+    /// As it was written.
+    pub template: String,
+    /// With the values of `%h` and the other tokens.
+    pub line: String,
+    pub shell: PathBuf,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,18 +113,40 @@ pub struct SshAuth {
     pub identities_only: bool,
     pub agent_socket: Option<PathBuf>,
     pub password: Option<Secret<String>>,
-    /// PubkeyAuthentication, PasswordAuthentication and KbdInteractiveAuthentication aren't `no`.
-    pub by_key: bool,
-    pub by_password: bool,
-    pub by_keyboard: bool,
+    /// The methods to try, in the order of PreferredAuthentications, without those that are switched off.
+    pub methods: Vec<AuthMethod>,
+    /// GSSAPIAuthentication.
+    pub allows_kerberos: bool,
+    /// ControlPath is set, so ssh may find a connection that is logged in already.
+    pub has_control_path: bool,
+}
+
+impl SshAuth {
+    /// Returns whether the ssh program might log in where we could not: with a Kerberos ticket, a shared connection or a security
+    /// key. `offered` are the server's methods.
+    pub(super) fn can_program_do_more(&self, offered: &[String]) -> bool {
+        let offers_kerberos = offered.iter().any(|method| method.starts_with("gssapi"));
+        self.allows_kerberos && offers_kerberos
+            || self.has_control_path
+            || self.keys.iter().any(|key| is_security_key(&key.path))
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AuthMethod {
+    PublicKey,
+    Password,
+    KeyboardInteractive,
 }
 
 /// A private key (or a public one whose private half ssh-agent has).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyFile {
     pub path: PathBuf,
-    /// Somebody named it for this host: it must be there. Others may be missing, as with ssh.
+    /// Somebody named it for this host: if the login fails, its fault is the error. Others may be missing, as with ssh.
     pub required: bool,
+    /// Nobody named it: it has one of ssh's default names.
+    pub is_default: bool,
 }
 
 /// `Ciphers`, `MACs`, `KexAlgorithms` and `HostKeyAlgorithms` as written.
@@ -124,10 +181,10 @@ pub struct SshProgram {
     pub ssh: PathBuf,
     /// Options and the destination, without a command.
     pub args: Vec<String>,
-    pub address: String,
-    pub user: String,
+    /// The host, as far as we understand its configuration.
+    pub hop: SshHop,
+    /// Of the first hop: see [`SshHop::handshake_queue`].
+    pub handshake_queue: String,
     /// Why our own SSH isn't used.
     pub because: String,
-    pub connect_timeout: Duration,
-    pub password: Option<Secret<String>>,
 }

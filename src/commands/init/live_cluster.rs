@@ -2,10 +2,13 @@
 
 use super::kubeconfig::ChosenContext;
 use super::logins::{self, HostLogins};
+use super::route::{self, FirstHost};
 use super::{InitArgs, ask};
+use crate::cli::connection_pool;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cluster::kube::{KubeClient, Node};
+use crate::connection::SharedRoute;
 use crate::facts::node;
 use crate::language::inventory::Inventory;
 use crate::language::inventory::import::{ImportedInventory, ImportedMachine};
@@ -29,14 +32,20 @@ pub(super) fn read_through_host(
     host: &str,
     context: &CommandContext,
 ) -> Result<ImportedInventory, CliFailure> {
-    let first = ImportedMachine {
+    // With a user in the inventory, sudo is automatic.
+    let pool = connection_pool::pool(&args.operation.connection, context)?;
+    let own = SharedRoute::resolve(host, host, pool.settings()).map_err(OperationError::from)?;
+    let machine = ImportedMachine {
         plane: true,
         ..ImportedMachine::new(host, host, None)
     };
-    let site = temporary_site(args, &[first], context)?;
+    let machine = machine.with_variable("ansible_user", Some(own.user));
+
+    let site = temporary_site(args, &[machine], context)?;
     super::until_interrupt(context, async {
         let kube = node::open(&site).await.map_err(failure)?;
-        read_hosts(args, &site, &kube, context).await
+        let first = FirstHost::read(&site, host).await.map_err(failure)?;
+        read_hosts(args, &site, &kube, Some(&first), context).await
     })
 }
 
@@ -65,7 +74,7 @@ pub(super) fn read_through_kubeconfig(
         logins.try_new_hosts(&site).await;
         require_control_plane(&site, logins)?;
         require_same_cluster(&site, &nodes, &label).await?;
-        read_hosts(args, &site, &kube, context).await
+        read_hosts(args, &site, &kube, None, context).await
     })
 }
 
@@ -117,9 +126,17 @@ async fn read_hosts(
     args: &InitArgs,
     site: &ClusterSite,
     kube: &KubeClient,
+    first: Option<&FirstHost<'_>>,
     context: &CommandContext,
 ) -> Result<ImportedInventory, CliFailure> {
-    let site_of = |machines: &[ImportedMachine]| temporary_site(args, machines, context).ok();
+    let share_route = |machines: &mut [ImportedMachine]| {
+        first.map_or(Ok(()), |first| first.share_route(machines))
+    };
+    let site_of = |machines: &[ImportedMachine]| {
+        let mut machines = machines.to_vec();
+        share_route(&mut machines).ok()?;
+        temporary_site(args, &machines, context).ok()
+    };
     let mut draft = discover::discover(site, kube, site_of)
         .await
         .map_err(failure)?;
@@ -140,6 +157,9 @@ async fn read_hosts(
     draft
         .vars
         .extend(typed.filter_map(|(name, value)| Some((name, value?))));
+
+    share_route(&mut draft.machines)?;
+    route::move_shared_variables(&mut draft);
     Ok(draft)
 }
 

@@ -40,6 +40,10 @@ impl HostLogins {
         self.0.get(host)?.as_ref()
     }
 
+    pub(super) fn has_any_login(&self) -> bool {
+        self.0.values().any(Option::is_none)
+    }
+
     /// Describes on how many hosts the login works. Returns `None` if no host was tried.
     pub(super) fn summary(&self) -> Option<String> {
         let reachable = self.0.values().filter(|error| error.is_none()).count();

@@ -4,6 +4,7 @@ mod ask;
 mod kubeconfig;
 mod live_cluster;
 mod logins;
+mod route;
 mod summary;
 
 use crate::cli::block_on;
@@ -123,6 +124,12 @@ pub(super) fn run(args: &InitArgs, context: &CommandContext) -> Result<u8, CliFa
 
     let file = args.output_file.display().to_string();
     context.print(&summary::text(&site, &file, &from, &draft.notes, &logins))?;
+    if args.host.is_some() && !logins.has_any_login() {
+        let message = format!("{file} was written, but the login works on none of its hosts");
+        return Err(CliFailure::new(ExitKind::Failed, message).hint(
+            "if the controller has no route to these addresses, set ansible_ssh_common_args: '-J BASTION' in the file",
+        ));
+    }
     Ok(0)
 }
 

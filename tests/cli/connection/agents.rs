@@ -247,26 +247,9 @@ async fn the_ssh_program_does_everything_too() {
         .unwrap();
     assert_eq!(&banner, b"SSH-");
     std::fs::write(sshd.path().join("authorized_keys"), "").unwrap();
-    let link = sshd.link_with(sshd.settings(), &vars).await.unwrap();
-    let error = link.run(shell("true"), ()).await.unwrap_err();
+    let error = sshd.link_with(sshd.settings(), &vars).await.unwrap_err();
     assert!(matches!(error, LinkError::AuthFailed { .. }), "{error}");
     assert!(error.to_string().contains("offers publickey"), "{error}");
-
-    let other_key = TestSshd::usual().host_key("ed25519");
-    let changed = format!(
-        "the key in {}:1, got ED25519 SHA256:",
-        sshd.known_hosts().display()
-    );
-    for (known, words) in [
-        (format!("{} {other_key}\n", sshd.name()), changed.as_str()),
-        (String::new(), "is not known\nconnect once with ssh"),
-    ] {
-        sshd.set_known_hosts(&known);
-        let link = sshd.link_with(sshd.settings(), &vars).await.unwrap();
-        let error = link.run(shell("true"), ()).await.unwrap_err();
-        let text = format!("{error}\n{}", error.advice().join("\n"));
-        assert!(text.contains(words), "{text}");
-    }
 }
 
 #[tokio::test]

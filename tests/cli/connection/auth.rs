@@ -1,11 +1,11 @@
 //! Every way to log in, and what is said when none works.
 
-use super::sshd::{PASSWORD, SshdConfig, TestSshd, keygen, run};
+use super::sshd::{CLIENTS, PASSWORD, SshClientKind, SshdConfig, TestSshd, keygen, run};
 use kopsrun::connection::{ConnectionSettings, HostKeyQuestion, LinkError, SshPrompt};
 use kopsrun::secret::Secret;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 struct PassphrasePrompt(&'static str);
 
@@ -35,6 +35,8 @@ async fn keys_of_every_type() {
     for args in [
         &["-t", "ed25519"][..],
         &["-t", "rsa", "-b", "2048"],
+        // ring refuses this size.
+        &["-t", "rsa", "-b", "1536"],
         &["-t", "ecdsa", "-b", "256"],
         &["-t", "ecdsa", "-b", "521"],
         &["-t", "rsa", "-b", "2048", "-m", "PEM"],
@@ -71,6 +73,7 @@ async fn key_files_that_cannot_be_used_are_named() {
         &folder.path().join("key"),
         &["-t", "ed25519", "-N", "secret words"],
     );
+    sshd.authorize(&key.with_extension("pub"));
     for (path, part) in [
         (folder.path().join("missing"), "No such file"),
         (key.with_extension("pub"), "lets others read"),
@@ -93,39 +96,40 @@ async fn key_files_that_cannot_be_used_are_named() {
     }
 }
 
-struct TestSshAgent(Child);
+struct KilledOnDrop(Child);
 
-impl Drop for TestSshAgent {
+impl Drop for KilledOnDrop {
     fn drop(&mut self) {
         drop(self.0.kill());
         drop(self.0.wait());
     }
 }
 
+async fn start_ssh_agent(socket: &Path) -> KilledOnDrop {
+    let child = Command::new("ssh-agent")
+        .arg("-D")
+        .arg("-a")
+        .arg(socket)
+        .spawn();
+    let agent = KilledOnDrop(child.unwrap());
+    while !socket.exists() {
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
+    agent
+}
+
+fn add_to_agent(socket: &Path, key: &Path) {
+    let mut add = Command::new("ssh-add");
+    add.arg("-q").arg(key).env("SSH_AUTH_SOCK", socket);
+    assert!(add.status().unwrap().success());
+}
+
 #[tokio::test]
 async fn keys_of_ssh_agent() {
     let sshd = TestSshd::usual();
     let socket = sshd.path().join("agent");
-    let _agent = TestSshAgent(
-        Command::new("ssh-agent")
-            .arg("-D")
-            .arg("-a")
-            .arg(&socket)
-            .spawn()
-            .unwrap(),
-    );
-    while !socket.exists() {
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    }
-    let add = |key: &Path| {
-        let status = Command::new("ssh-add")
-            .arg("-q")
-            .arg(key)
-            .env("SSH_AUTH_SOCK", &socket)
-            .status()
-            .unwrap();
-        assert!(status.success());
-    };
+    let _agent = start_ssh_agent(&socket).await;
+    let add = |key: &Path| add_to_agent(&socket, key);
     let wrong = keygen(&sshd.path().join("wrong"), &["-t", "ed25519"]);
     add(&wrong);
     for kind in ["rsa", "ecdsa", "ed25519"] {
@@ -236,15 +240,158 @@ async fn passwords() {
 #[tokio::test]
 async fn the_ssh_program_gets_passwords_without_argv() {
     let sshd = with_password("PasswordAuthentication yes\nPubkeyAuthentication no");
-    let proxy = "-o ProxyCommand='bash -c \"exec 3<>/dev/tcp/%h/%p; cat <&3 & exec cat >&3\"' -o UserKnownHostsFile=";
-    let args = format!("{proxy}{}", sshd.known_hosts().display());
+    let settings = sshd.settings_for(SshClientKind::Program);
+    let right = whoami(&sshd, settings.clone(), &[("ansible_password", PASSWORD)]).await;
+    assert_eq!(right.unwrap(), "root");
+    let wrong = whoami(&sshd, settings, &[("ansible_password", "hunter2")]).await;
+    let error = wrong.unwrap_err();
+    assert!(matches!(error, LinkError::AuthFailed { .. }), "{error}");
+}
+
+#[tokio::test]
+async fn a_preferred_password_comes_before_six_wrong_keys() {
+    let sshd = with_password("PasswordAuthentication yes");
+    let mut args = "-o PreferredAuthentications=password,publickey".to_owned();
+    for number in 0..6 {
+        let key = keygen(
+            &sshd.path().join(format!("wrong{number}")),
+            &["-t", "ed25519"],
+        );
+        args += &format!(" -i {}", key.display());
+    }
     let vars = [
         ("ansible_ssh_common_args", args.as_str()),
         ("ansible_password", PASSWORD),
-        ("ansible_user", "root"),
     ];
+    for client in CLIENTS {
+        let user = whoami(&sshd, sshd.settings_for(client), &vars).await;
+        assert_eq!(user.unwrap_or_else(|e| panic!("{client:?}: {e}")), "root");
+    }
+}
+
+#[tokio::test]
+async fn a_host_may_require_the_password_before_the_key() {
+    let sshd =
+        with_password("PasswordAuthentication yes\nAuthenticationMethods password,publickey");
+    let user = whoami(&sshd, sshd.settings(), &[("ansible_password", PASSWORD)]).await;
+    assert_eq!(user.unwrap(), "root");
+}
+
+#[tokio::test]
+async fn the_keys_of_ssh_agent_come_before_default_files_and_survive_a_missing_one() {
+    let sshd = TestSshd::start(&SshdConfig {
+        lines: "MaxAuthTries 1",
+        ..SshdConfig::default()
+    });
+    let socket = sshd.path().join("agent");
+    let _agent = start_ssh_agent(&socket).await;
+    let key = keygen(&sshd.path().join("in-agent"), &["-t", "ed25519"]);
+    add_to_agent(&socket, &key);
+    sshd.authorize(&key.with_extension("pub"));
+
+    let mut settings = sshd.settings();
+    settings.ssh_auth_sock = Some(socket);
+    for vars in [&[][..], &[("ansible_ssh_private_key_file", "~/missing")]] {
+        assert_eq!(whoami(&sshd, settings.clone(), vars).await.unwrap(), "root");
+    }
+}
+
+/// Knows the passphrase, and notes for which keys it was asked.
+#[derive(Default)]
+struct RecordingPrompt(Mutex<Vec<PathBuf>>);
+
+impl SshPrompt for RecordingPrompt {
+    fn passphrase(&self, key: &Path, _wrong_before: bool) -> Option<Secret<String>> {
+        self.0.lock().unwrap().push(key.to_owned());
+        Some(Secret::new("secret words".to_owned()))
+    }
+
+    fn accept_host_keys(&self, _keys: &[HostKeyQuestion]) -> bool {
+        false
+    }
+}
+
+#[tokio::test]
+async fn only_the_passphrase_of_a_key_that_the_host_accepts_is_asked_for() {
+    let sshd = TestSshd::usual();
+    // ssh shortens a long path in its question.
+    let folder = tempfile::tempdir().unwrap();
+    let encrypted = ["-t", "ed25519", "-a", "1", "-N", "secret words"];
+    let [unrelated, right] =
+        ["unrelated", "right"].map(|name| keygen(&folder.path().join(name), &encrypted));
+    sshd.authorize(&right.with_extension("pub"));
+
+    let args = format!("-i {} -i {}", unrelated.display(), right.display());
+    for client in CLIENTS {
+        let prompt = Arc::new(RecordingPrompt::default());
+        let mut settings = sshd.settings_for(client);
+        settings.prompt = prompt.clone();
+        let user = whoami(&sshd, settings, &[("ansible_ssh_common_args", &args)]).await;
+        assert_eq!(user.unwrap_or_else(|e| panic!("{client:?}: {e}")), "root");
+        assert_eq!(
+            *prompt.0.lock().unwrap(),
+            std::slice::from_ref(&right),
+            "{client:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_encrypted_rsa_key_logs_in_with_its_certificate() {
+    let folder = tempfile::tempdir().unwrap();
+    let ca = keygen(&folder.path().join("ca"), &["-t", "ed25519"]);
+    let args = ["-t", "rsa", "-a", "1", "-N", "secret words"];
+    let key = keygen(&folder.path().join("key"), &args);
+    let [ca, key] = [ca, key].map(|path| path.display().to_string());
+    run(
+        "ssh-keygen",
+        &[
+            "-q",
+            "-s",
+            &ca,
+            "-I",
+            "id",
+            "-n",
+            "root",
+            &format!("{key}.pub"),
+        ],
+    );
+    let sshd = TestSshd::start(&SshdConfig {
+        lines: &format!("TrustedUserCAKeys {ca}.pub"),
+        ..SshdConfig::default()
+    });
+
+    let mut settings = sshd.settings();
+    settings.prompt = Arc::new(PassphrasePrompt("secret words"));
+    let user = whoami(&sshd, settings, &[("ansible_ssh_private_key_file", &key)]).await;
+    assert_eq!(user.unwrap(), "root");
+}
+
+/// As after a login with a second factor, which only a person can make.
+#[tokio::test]
+async fn a_connection_that_ssh_shares_is_used_if_no_key_is_accepted() {
+    let sshd = TestSshd::usual();
+    let folder = tempfile::tempdir().unwrap();
+    let socket = folder.path().join("master");
+    let args = format!(
+        "-F none -o ControlPath={} -o UserKnownHostsFile={} -o IdentityAgent=none -i {}",
+        socket.display(),
+        sshd.known_hosts().display(),
+        sshd.path().join("home/.ssh/id_ed25519").display()
+    );
+    let mut master = Command::new("ssh");
+    master
+        .args(args.split(' '))
+        .args(["-MN", "-p", &sshd.port.to_string(), "127.0.0.1"]);
+    let master = KilledOnDrop(master.spawn().unwrap());
+    while !socket.exists() {
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
+    std::fs::write(sshd.path().join("authorized_keys"), "").unwrap();
+
+    let vars = [("ansible_ssh_common_args", args.as_str())];
     assert_eq!(whoami(&sshd, sshd.settings(), &vars).await.unwrap(), "root");
-    let wrong = [vars[0], ("ansible_password", "hunter2"), vars[2]];
-    let error = whoami(&sshd, sshd.settings(), &wrong).await.unwrap_err();
-    assert!(matches!(error, LinkError::AuthFailed { .. }), "{error}");
+    drop(master);
+    let error = whoami(&sshd, sshd.settings(), &vars).await.unwrap_err();
+    assert!(error.to_string().contains("tried key"), "{error}");
 }

@@ -5,5 +5,6 @@ mod auth;
 mod connections;
 mod first_contact;
 mod host_keys;
+mod proxies;
 mod sshd;
 mod transfers;

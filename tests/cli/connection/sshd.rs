@@ -21,6 +21,24 @@ pub struct TestSshd {
     pub folder: tempfile::TempDir,
 }
 
+/// The ways in which kopsrun reaches a host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SshClientKind {
+    BuiltIn,
+    /// The built-in client, with Red Hat's settings and a ProxyCommand, and no ssh program.
+    BehindProxy,
+    Program,
+}
+
+pub const CLIENTS: [SshClientKind; 3] = [
+    SshClientKind::BuiltIn,
+    SshClientKind::BehindProxy,
+    SshClientKind::Program,
+];
+
+/// A ProxyCommand that only carries bytes. Its second process outlives the first.
+pub const RELAY: &str = r#"bash -c "exec 3<>/dev/tcp/%h/%p || exit; cat <&0 >&3 & exec cat <&3""#;
+
 /// How it differs from the usual.
 #[derive(Default)]
 pub struct SshdConfig<'a> {
@@ -175,6 +193,31 @@ impl TestSshd {
             program: agent_file(),
             args: Vec::new(),
         });
+        settings
+    }
+
+    /// Settings that select `client`.
+    pub fn settings_for(&self, client: SshClientKind) -> ConnectionSettings {
+        let mut settings = self.settings();
+        let text = match client {
+            SshClientKind::BuiltIn => return settings,
+            SshClientKind::BehindProxy => {
+                settings.ssh_program = self.path().join("no-ssh");
+                let stock = root().join("lab/controller_ssh_config");
+                format!("ProxyCommand {RELAY}\nInclude \"{}\"\n", stock.display())
+            }
+            // ssh doesn't take its home directory from the environment. Only it can tell what `Match exec` sets.
+            SshClientKind::Program => {
+                format!(
+                    "IdentityAgent none\nMatch exec true\n IdentityFile {}\n UserKnownHostsFile {}\n",
+                    self.path().join("home/.ssh/id_ed25519").display(),
+                    self.known_hosts().display()
+                ) + " HostKeyAlgorithms ^ecdsa-sha2-nistp256\n"
+            }
+        };
+        let file = self.path().join(format!("{client:?}.conf"));
+        fs::write(&file, text).unwrap();
+        settings.ssh_config = Some(file);
         settings
     }
 

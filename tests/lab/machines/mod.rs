@@ -139,7 +139,7 @@ impl TestLab {
     }
 
     fn empty(name: String, own: bool, disk: Option<&'static str>) -> Self {
-        Self {
+        let lab = Self {
             _guard: own.then(|| guard::LabGuard::start(&name)),
             name,
             hosts: Vec::new(),
@@ -147,7 +147,16 @@ impl TestLab {
             disk,
             home: tempfile::tempdir().expect("a directory"),
             inventory_name: "inventory.yml",
-        }
+        };
+        lab.write_ssh_config("");
+        lab
+    }
+
+    /// Writes the controller's ssh_config: `own`, and then the settings that a Red Hat system has.
+    pub fn write_ssh_config(&self, own: &str) {
+        let stock = Path::new(env!("CARGO_MANIFEST_DIR")).join("lab/controller_ssh_config");
+        let text = format!("{own}\nHost *\n  Include \"{}\"\n", stock.display());
+        self.write(".ssh/config", &text);
     }
 
     /// Also after `lab etcd`, which makes groups. Keys of replaced hosts stay as they were.
@@ -212,6 +221,30 @@ impl TestLab {
             command.env("LAB_ETCD", "quick");
         }
         command
+    }
+
+    /// The lab's private SSH key, which all users of all hosts accept.
+    pub fn ssh_key(&self) -> PathBuf {
+        let hosts = self.disk("any");
+        hosts
+            .ancestors()
+            .nth(3)
+            .expect("the lab's directory")
+            .join("id")
+    }
+
+    /// Refuses the controller's SSH connections to all hosts but `bastion`. `None` allows all again.
+    pub fn require_bastion(&self, bastion: Option<&str>) {
+        let mut rules = "table ip bastion; delete table ip bastion".to_owned();
+        if let Some(host) = bastion {
+            let address = self.run(&["ip", host]);
+            rules += &format!(
+                "; add table ip bastion; add chain ip bastion out {{ type filter hook output priority 0; }}; \
+                 add rule ip bastion out ip daddr != {} tcp dport 22 drop",
+                address.trim()
+            );
+        }
+        self.run(&["in", "nft", &format!("add {rules}")]);
     }
 
     /// A program in the lab's network, as `lab in` has it.

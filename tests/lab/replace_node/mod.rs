@@ -7,6 +7,7 @@
 
 mod cluster;
 
+mod bastion;
 mod kills;
 mod locks;
 mod messages;

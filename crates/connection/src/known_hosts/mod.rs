@@ -34,7 +34,7 @@ pub(super) struct KnownHosts {
 pub(super) struct HostNames {
     /// As it is written down: `node1`, or `[node1]:2222` for other ports than 22.
     pub written: String,
-    /// The name alone: a line with it counts for every port, as in OpenSSH, when there is none with the port.
+    /// The name alone: as in OpenSSH, a line with it proves a key on every port that has no line, but contradicts none.
     pub bare: String,
 }
 
@@ -137,14 +137,15 @@ impl KnownHosts {
             return revoked;
         }
         let lines = self.lines_without_marker(names);
-        if lines.is_empty() {
-            return KnownHostsMatch::Unknown;
-        }
         if lines
             .iter()
             .any(|line| line.key.key_data() == key.key_data())
         {
             return KnownHostsMatch::Known;
+        }
+        // Another port may lead to another machine.
+        if !lines.iter().any(|line| line.is_for(&names.written)) {
+            return KnownHostsMatch::Unknown;
         }
         KnownHostsMatch::Changed(lines.into_iter().map(KnownHostsLine::known_as).collect())
     }
@@ -187,25 +188,14 @@ impl KnownHosts {
         self.authorities(names).next().is_some()
     }
 
-    /// Host key algorithms to propose: the ones of known keys first, so that a host is asked for a key that we can
-    /// compare.
-    pub(super) fn algorithms(&self, names: &HostNames) -> Vec<Algorithm> {
-        let mut order = Vec::new();
-        for line in self.lines_without_marker(names) {
-            for algorithm in signature_algorithms(&line.key.algorithm()) {
-                if SUPPORTED.contains(&algorithm) && !order.contains(&algorithm) {
-                    order.push(algorithm);
-                }
-            }
-        }
-        // Among known ones our own order holds, not that of the file.
-        order.sort_by_key(|algorithm| SUPPORTED.iter().position(|a| a == algorithm));
-        for algorithm in SUPPORTED {
-            if !order.contains(&algorithm) {
-                order.push(algorithm);
-            }
-        }
-        order
+    /// Moves the algorithms of known keys to the front, so that a host is asked for a key that we can compare.
+    pub(super) fn prefer_known(&self, names: &HostNames, algorithms: &mut [Algorithm]) {
+        let lines = self.lines_without_marker(names);
+        let known: Vec<Algorithm> = lines
+            .iter()
+            .flat_map(|line| signature_algorithms(&line.key.algorithm()))
+            .collect();
+        algorithms.sort_by_key(|algorithm| !known.contains(algorithm));
     }
 }
 

@@ -71,6 +71,10 @@ fn ports_other_than_22_are_written_down_and_the_bare_name_still_counts() {
         check(&format!("n {k}"), "n", 2222, &key),
         KnownHostsMatch::Known
     );
+    assert_eq!(
+        check(&format!("n {o}"), "n", 2222, &key),
+        KnownHostsMatch::Unknown
+    );
     let both = format!("n {o}\n[n]:2222 {k}");
     assert_eq!(check(&both, "n", 2222, &key), KnownHostsMatch::Known);
     assert!(matches!(
@@ -120,12 +124,12 @@ fn a_key_of_another_type_is_a_change_too() {
         check(&line, "node1", 22, &new_key()),
         KnownHostsMatch::Changed(_)
     ));
-    let order = known(&line).algorithms(&HostNames::new("node1", 22, false));
+    let mut order = SUPPORTED;
+    known(&line).prefer_known(&HostNames::new("node1", 22, false), &mut order);
     assert_eq!(
         order[0], ecdsa,
         "the host is asked for the key that we know"
     );
-    assert_eq!(order.len(), SUPPORTED.len());
 }
 
 fn certificate(

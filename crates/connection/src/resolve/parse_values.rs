@@ -29,24 +29,44 @@ impl PercentTokens<'_> {
                 out.push(c);
                 continue;
             }
-            match chars.next() {
-                Some('%') => out.push('%'),
-                Some('h') => out.push_str(&self.address),
-                Some('n') => out.push_str(self.alias),
-                Some('p') => out.push_str(&self.port.to_string()),
-                Some('r') => out.push_str(self.user),
-                Some('u') => out.push_str(&self.settings.local_user),
-                Some('d') => out.push_str(&self.settings.home.display().to_string()),
-                _ => self.unknown.push(text.to_owned()),
+            match chars.next().and_then(|token| self.value(token)) {
+                Some(value) => out.push_str(&value),
+                None => self.unknown.push(text.to_owned()),
             }
         }
         out
+    }
+
+    /// Returns what `%token` stands for. `None`: only the ssh program knows.
+    pub(super) fn value(&self, token: char) -> Option<String> {
+        Some(match token {
+            '%' => "%".to_owned(),
+            'h' => self.address.clone(),
+            'n' => self.alias.to_owned(),
+            'p' => self.port.to_string(),
+            'r' => self.user.to_owned(),
+            'u' => self.settings.local_user.clone(),
+            'd' => self.settings.home.display().to_string(),
+            _ => return None,
+        })
     }
 
     pub(super) fn path(&mut self, text: &str) -> PathBuf {
         let expanded = self.expand(text);
         tilde(&expanded, &self.settings.home)
     }
+}
+
+/// Refuses a host or user name that a shell, or a program that it starts, could take for more than a name.
+pub(super) fn require_plain_word(word: &str) -> Result<(), ResolveError> {
+    let is_plain = |letter: char| letter.is_alphanumeric() || ".-_:@%+/".contains(letter);
+    if word.chars().all(is_plain) && !word.starts_with('-') {
+        return Ok(());
+    }
+    Err(ResolveError(
+        format!("the name {word:?} is not safe in a shell command, such as a ProxyCommand"),
+        vec!["check ansible_host and ansible_user".to_owned()],
+    ))
 }
 
 pub(super) fn number<T: std::str::FromStr>(

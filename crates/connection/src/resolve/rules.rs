@@ -4,11 +4,17 @@ use super::ResolveError;
 use super::parse_values::PercentTokens;
 use crate::settings::HostKeyPolicy;
 use crate::ssh_config::SshConfigOptions;
-use crate::target::{HostKeyRules, KeyFile, SshAuth};
+use crate::target::{AuthMethod, HostKeyRules, KeyFile, SshAuth};
 use std::path::{Path, PathBuf};
 
 /// Default private keys under `~/.ssh`, offered where nobody names one and they exist.
-const DEFAULT_KEYS: [&str; 3] = ["id_ed25519", "id_ecdsa", "id_rsa"];
+const DEFAULT_KEYS: [&str; 5] = [
+    "id_ed25519",
+    "id_ecdsa",
+    "id_rsa",
+    "id_ed25519_sk",
+    "id_ecdsa_sk",
+];
 
 pub(super) fn auth(options: &SshConfigOptions, tokens: &mut PercentTokens<'_>) -> SshAuth {
     let settings = tokens.settings;
@@ -18,6 +24,7 @@ pub(super) fn auth(options: &SshConfigOptions, tokens: &mut PercentTokens<'_>) -
         .map(|path| KeyFile {
             path: tokens.path(path),
             required: false,
+            is_default: false,
         })
         .collect();
     if options.first_argument("identityfile").is_none() {
@@ -25,11 +32,16 @@ pub(super) fn auth(options: &SshConfigOptions, tokens: &mut PercentTokens<'_>) -
         keys.extend(DEFAULT_KEYS.iter().map(|name| KeyFile {
             path: folder.join(name),
             required: false,
+            is_default: true,
         }));
     }
     let agent_socket = match options.first_argument("identityagent") {
         Some("none") => None,
-        None | Some("SSH_AUTH_SOCK") => settings.ssh_auth_sock.clone(),
+        None | Some("SSH_AUTH_SOCK" | "$SSH_AUTH_SOCK") => settings.ssh_auth_sock.clone(),
+        Some(variable) if variable.starts_with('$') => {
+            tokens.unknown.push(format!("IdentityAgent {variable}"));
+            None
+        }
         Some(path) => Some(tokens.path(path)),
     };
     SshAuth {
@@ -37,16 +49,35 @@ pub(super) fn auth(options: &SshConfigOptions, tokens: &mut PercentTokens<'_>) -
         identities_only: options.is_yes("identitiesonly", false),
         agent_socket,
         password: None,
-        by_key: options.is_yes("pubkeyauthentication", true),
-        by_password: options.is_yes("passwordauthentication", true),
-        by_keyboard: options.is_yes("kbdinteractiveauthentication", true)
-            && options.is_yes("challengeresponseauthentication", true),
+        methods: list_methods(options),
+        allows_kerberos: options.is_yes("gssapiauthentication", false),
+        has_control_path: options.unless_none("controlpath").is_some(),
     }
+}
+
+fn list_methods(options: &SshConfigOptions) -> Vec<AuthMethod> {
+    let preferred = options
+        .first_argument("preferredauthentications")
+        .unwrap_or("publickey,password,keyboard-interactive");
+    let is_on = |keyword: &str| options.is_yes(keyword, true);
+    let method = |name: &str| match name {
+        "publickey" if is_on("pubkeyauthentication") => Some(AuthMethod::PublicKey),
+        "password" if is_on("passwordauthentication") => Some(AuthMethod::Password),
+        "keyboard-interactive"
+            if is_on("kbdinteractiveauthentication")
+                && is_on("challengeresponseauthentication") =>
+        {
+            Some(AuthMethod::KeyboardInteractive)
+        }
+        _ => None,
+    };
+    preferred.split(',').filter_map(method).collect()
 }
 
 pub(super) fn host_key_rules(
     options: &SshConfigOptions,
     tokens: &mut PercentTokens<'_>,
+    is_bastion: bool,
 ) -> Result<HostKeyRules, ResolveError> {
     let settings = tokens.settings;
     let mut files = |keyword: &str, defaults: [PathBuf; 2]| match options.all(keyword) {
@@ -73,10 +104,17 @@ pub(super) fn host_key_rules(
     if !settings.known_hosts.is_empty() {
         user_files.clone_from(&settings.known_hosts);
     }
-    let policy = match options.first_argument("stricthostkeychecking") {
-        None => HostKeyPolicy::Ask,
-        Some(text) => HostKeyPolicy::parse(text)
-            .ok_or_else(|| format!("StrictHostKeyChecking has an invalid value: {text}"))?,
+    let parse = |text| {
+        HostKeyPolicy::parse(text)
+            .ok_or_else(|| format!("StrictHostKeyChecking has an invalid value: {text}"))
+    };
+    let written = options.first_argument("stricthostkeychecking");
+    let written = written.map(parse).transpose()?;
+    // Ansible's host_key_checking is an option for the host. It doesn't weaken what is written for a bastion.
+    let policy = if is_bastion {
+        written.or(settings.host_key_policy)
+    } else {
+        settings.host_key_policy.or(written)
     };
     let alias = options.first_argument("hostkeyalias");
     Ok(HostKeyRules {
@@ -85,8 +123,8 @@ pub(super) fn host_key_rules(
         alias: alias.is_some(),
         user_files,
         global_files,
-        policy: settings.host_key_policy.unwrap_or(policy),
-        replace: false,
+        policy: policy.unwrap_or(HostKeyPolicy::Ask),
+        replace: is_bastion && settings.accept_new.contains(tokens.alias),
         hash: options.is_yes("hashknownhosts", false),
     })
 }

@@ -1,5 +1,7 @@
 use super::*;
 use crate::settings::HostKeyPolicy;
+use crate::target::SshProgram;
+use std::time::Duration;
 
 struct ResolveWorld {
     home: tempfile::TempDir,
@@ -34,7 +36,7 @@ impl ResolveWorld {
 
     fn program(&self, vars: &[(&str, &str)]) -> SshProgram {
         match self.resolve(vars).unwrap() {
-            ConnectionMethod::Program(program) => program,
+            ConnectionMethod::Program(program) => *program,
             other => panic!("not the ssh program: {other:?}"),
         }
     }
@@ -126,37 +128,34 @@ fn bastions_have_bastions() {
 
 #[test]
 fn what_we_cannot_honour_goes_to_the_ssh_program() {
-    let w = world("Host bastion\n ProxyCommand nc %h %p\n");
+    let w = world("Host bastion\n BindInterface eth1\n");
     let vars = [
-        (
-            "ansible_ssh_common_args",
-            "-o ProxyCommand='ssh -W %h:%p b'",
-        ),
+        ("ansible_ssh_common_args", "-o 'CertificateFile /c'"),
         ("ansible_user", "ops"),
         ("ansible_password", "pw"),
     ];
     let program = w.program(&vars);
     assert!(
-        program.because.contains("proxycommand"),
+        program.because.contains("certificatefile"),
         "{}",
         program.because
     );
-    assert_eq!(program.args[..3], ["-T", "-o", "user=ops"]);
-    assert!(
-        program
-            .args
-            .contains(&"ProxyCommand=ssh -W %h:%p b".to_owned())
-    );
+    for word in ["user=ops", "CertificateFile /c"] {
+        assert!(
+            program.args.contains(&word.to_owned()),
+            "{:?}",
+            program.args
+        );
+    }
     assert!(
         !program.args.iter().any(|a| a.contains("pw")),
         "a password is in argv"
     );
-    assert!(!program.args.contains(&"BatchMode=yes".to_owned()));
     assert_eq!(program.args[program.args.len() - 2..], ["--", "node1"]);
     assert!(
         w.program(&[("ansible_ssh_common_args", "-J bastion")])
             .because
-            .contains("nc %h")
+            .contains("eth1")
     );
     assert!(
         w.program(&[("ansible_ssh_common_args", "-o IdentityFile=%C")])
@@ -207,4 +206,89 @@ fn only_the_named_host_gets_its_key_replaced() {
     let hops = w.hops(&[("ansible_ssh_common_args", "-J b")]);
     assert!(hops[1].host_key.replace);
     assert!(!hops[0].host_key.replace);
+}
+
+#[test]
+fn a_proxy_command_is_a_bastion_only_if_it_just_forwards() {
+    let hops = |command: &str| {
+        world(&format!(
+            "Host node1\n Port 2\n ProxyCommand {command}\nHost token\n PKCS11Provider /p\n"
+        ))
+        .hops(&[])
+    };
+    for command in [
+        "ssh -F /dev/null -o StrictHostKeyChecking=no -W %h:%p -p 3 jump@b -i /key",
+        "ssh -qW [%h]:%p -l jump ssh://b:3",
+    ] {
+        let hops = hops(command);
+        assert_eq!(shown(&hops), "jump@b:3 me@node1:2", "{command}");
+        assert!(hops.iter().all(|hop| hop.proxy.is_none()));
+    }
+    for (command, line) in [
+        (
+            "relay %h %p %r %n 100%% '${A}'",
+            "relay node1 2 me node1 100% '${A}'",
+        ),
+        ("ssh b nc %h %p", "ssh b nc node1 2"),
+        ("ssh -W other:%p b", "ssh -W other:2 b"),
+        ("ssh -W %h:%p $BASTION", "ssh -W node1:2 $BASTION"),
+        ("ssh -W %h:%p token", "ssh -W node1:2 token"),
+    ] {
+        let hops = hops(command);
+        assert_eq!(hops.len(), 1, "{command}");
+        assert_eq!(hops[0].proxy.as_ref().unwrap().line, line);
+    }
+}
+
+/// Proves docs/security.md: "A host's name never becomes shell code in a `ProxyCommand`".
+#[test]
+fn names_that_a_shell_would_run_are_refused() {
+    for config in [
+        "ProxyCommand relay '%h' %r",
+        "Match exec \"test %h %r\"\n Port 1",
+    ] {
+        let w = world(config);
+        for name in [
+            "a;b", "$(b)", "`b`", "a'b", "a b", "a\nb", "-ob", "a|b", "*",
+        ] {
+            for variable in ["ansible_host", "ansible_user"] {
+                let error = w.resolve(&[(variable, name)]).unwrap_err();
+                assert!(error.to_string().contains("not safe"), "{error}");
+            }
+        }
+        assert!(w.resolve(&[("ansible_host", "fe80::1%eth0")]).is_ok());
+    }
+}
+
+#[test]
+fn unchecked_host_keys_do_not_weaken_a_bastion() {
+    let mut w = world("Host b\n StrictHostKeyChecking yes\n");
+    w.settings.host_key_policy = Some(HostKeyPolicy::Off);
+    let hops = w.hops(&[("ansible_ssh_common_args", "-J b")]);
+    assert_eq!(hops[0].host_key.policy, HostKeyPolicy::Strict);
+    assert_eq!(hops[1].host_key.policy, HostKeyPolicy::Off);
+    let by_program = w.resolve(&[("ansible_ssh_executable", "ssh")]).unwrap();
+    assert!(by_program.accepts_any_host_key());
+}
+
+#[test]
+fn an_address_takes_from_an_alias_what_it_lacks() {
+    let w = world(
+        "Host cp\n HostName 10.0.0.1\n HostKeyAlias cp\n User ops\n ProxyJump j@b\n IdentityFile \"/my key\"\n\
+         Host fixed\n ProxyCommand ssh -W 10.0.0.1:22 b\n\
+         Host 10.0.1.*\n User other\n Port 2\n ProxyCommand relay %h\nHost *\n User all\n IdentitiesOnly yes\n",
+    );
+    let route = |alias, address| SharedRoute::resolve(alias, address, &w.settings).unwrap();
+    let bare = route("cp", "10.0.0.2");
+    assert_eq!((bare.user.as_str(), bare.has_own_port), ("ops", false));
+    assert_eq!(
+        bare.args.join(" "),
+        r#"-o ProxyJump=j@b -o 'IdentityFile="/my key"'"#
+    );
+
+    let own = route("cp", "10.0.1.2");
+    assert_eq!((own.user.as_str(), own.has_own_port), ("other", true));
+    assert!(!own.args.join(" ").contains("Proxy"), "{own:?}");
+    assert!(route("fixed", "10.0.0.2").args.is_empty());
+    assert_eq!(route("admin@cp", "10.0.0.2").user, "admin");
 }

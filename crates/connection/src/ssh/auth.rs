@@ -1,15 +1,17 @@
-//! Logging in: keys of ssh-agent and of files, then keyboard-interactive and password.
+//! Logging in: keys of ssh-agent and of files, password and keyboard-interactive, in the order of PreferredAuthentications.
 
 use super::super::error::LinkError;
-use super::super::keys::{KeyFault, SigningKey, public_half};
-use super::super::target::{KeyFile, SshHop};
+use super::super::keys::{
+    SigningKey, is_security_key, needs_passphrase, public_half, read_certificate,
+};
+use super::super::rsa_signer::SignerFault;
+use super::super::target::{AuthMethod, KeyFile, SshHop};
 use super::{ConnectContext, SshHandler, address};
 use russh::client::{AuthResult, Handle, KeyboardInteractiveAuthResponse};
 use russh::keys::agent::AgentIdentity;
 use russh::keys::agent::client::AgentClient;
-use russh::keys::{Algorithm, HashAlg, PrivateKeyWithHashAlg, PublicKey};
-use russh::{MethodKind, MethodSet};
-use std::path::Path;
+use russh::keys::{Algorithm, Certificate, HashAlg, PrivateKeyWithHashAlg, PublicKey};
+use russh::{MethodKind, MethodSet, Signer};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::error::Elapsed;
@@ -30,6 +32,28 @@ struct LogIn<'a> {
     tried: Vec<String>,
     notes: Vec<String>,
     rsa: Option<Option<HashAlg>>,
+    /// The host key has changed, so no password is sent.
+    is_untrusted: bool,
+    /// The server has accepted something, and requires more.
+    is_partial: bool,
+    /// Why a key that was named for this host can't be used.
+    key_error: Option<LinkError>,
+}
+
+/// Signs nothing. To be asked shows that the server would accept the key.
+struct KeyProbe;
+
+impl Signer for KeyProbe {
+    type Error = SignerFault;
+
+    async fn auth_sign(
+        &mut self,
+        _key: &AgentIdentity,
+        _hash: Option<HashAlg>,
+        _request: Vec<u8>,
+    ) -> Result<Vec<u8>, SignerFault> {
+        Err(SignerFault::NoSignature)
+    }
 }
 
 pub(super) async fn log_in(
@@ -46,24 +70,21 @@ pub(super) async fn log_in(
         tried: Vec::new(),
         notes: Vec::new(),
         rsa: None,
+        is_untrusted: untrusted,
+        is_partial: false,
+        key_error: None,
     };
-    if log_in.by_keys().await? {
+    // Asked with nothing in hand in the end, so that the error can say what would have helped.
+    if log_in.try_methods().await? || log_in.ask_for_methods().await? {
         return Ok(());
+    }
+    if let Some(error) = log_in.key_error {
+        return Err(error);
     }
     if untrusted && hop.auth.password.is_some() {
         log_in
             .notes
             .push("the password was not sent because the host key has changed".to_owned());
-    } else if log_in.by_password().await? {
-        return Ok(());
-    }
-    // Asked with nothing in hand, so that the error can say what would have helped.
-    if log_in.offered.is_none() {
-        let attempt = log_in.handle.authenticate_none(&hop.user);
-        let result = timeout(around.settings.auth_timeout, attempt).await;
-        if log_in.answer(result)? {
-            return Ok(());
-        }
     }
     let offered = log_in
         .offered
@@ -81,6 +102,72 @@ pub(super) async fn log_in(
 }
 
 impl LogIn<'_> {
+    async fn try_methods(&mut self) -> Result<bool, LinkError> {
+        let hop = self.hop;
+        for (index, method) in hop.auth.methods.iter().enumerate() {
+            self.is_partial = false;
+            if self.try_method(*method).await? {
+                return Ok(true);
+            }
+            if !self.is_partial {
+                continue;
+            }
+            // The server may require an earlier method next (AuthenticationMethods password,publickey).
+            for earlier in &hop.auth.methods[..index] {
+                if self.try_method(*earlier).await? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    async fn try_method(&mut self, method: AuthMethod) -> Result<bool, LinkError> {
+        if method == AuthMethod::PublicKey {
+            return self.by_keys().await;
+        }
+        let hop = self.hop;
+        let Some(password) = hop.auth.password.as_ref().filter(|_| !self.is_untrusted) else {
+            return Ok(false);
+        };
+        // No password goes to a server that takes none.
+        if self.ask_for_methods().await? {
+            return Ok(true);
+        }
+
+        let limit = self.around.settings.auth_timeout;
+        let password = password.expose();
+        let result = match method {
+            AuthMethod::Password if self.is_method_offered(MethodKind::Password) => {
+                self.tried.push("password".to_owned());
+                timeout(
+                    limit,
+                    self.handle
+                        .authenticate_password(&hop.user, password.clone()),
+                )
+                .await
+            }
+            AuthMethod::KeyboardInteractive
+                if self.is_method_offered(MethodKind::KeyboardInteractive) =>
+            {
+                self.tried.push("keyboard-interactive".to_owned());
+                timeout(limit, answer_prompts(self.handle, &hop.user, password)).await
+            }
+            _ => return Ok(false),
+        };
+        self.answer(result)
+    }
+
+    /// Learns the server's methods, unless it has named them. True: it requires none.
+    async fn ask_for_methods(&mut self) -> Result<bool, LinkError> {
+        if self.offered.is_some() {
+            return Ok(false);
+        }
+        let attempt = self.handle.authenticate_none(&self.hop.user);
+        let result = timeout(self.around.settings.auth_timeout, attempt).await;
+        self.answer(result)
+    }
+
     fn is_method_offered(&self, kind: MethodKind) -> bool {
         self.offered.as_ref().is_none_or(|set| set.contains(&kind))
     }
@@ -120,6 +207,7 @@ impl LogIn<'_> {
                 partial_success,
             } => {
                 if partial_success {
+                    self.is_partial = true;
                     self.tried
                         .push("(accepted, but the host requires another method too)".to_owned());
                 }
@@ -130,10 +218,9 @@ impl LogIn<'_> {
         }
     }
 
+    /// Offers keys in ssh's order, since sshd counts every wrong one (MaxAuthTries 6): those of ssh-agent that are also files, its
+    /// other keys, then files. Only the first file that somebody named comes before those other keys, if it needs no passphrase.
     async fn by_keys(&mut self) -> Result<bool, LinkError> {
-        if !self.hop.auth.by_key {
-            return Ok(false);
-        }
         let files = self.usable_files();
         let mut agent = self.agent_identities().await;
         let halves: Vec<_> = files.iter().map(|file| public_half(&file.path)).collect();
@@ -144,7 +231,6 @@ impl LogIn<'_> {
                 .flatten()
                 .any(|half| half.key_data() == key.key_data())
         };
-        // Keys that somebody chose come first: sshd counts every wrong one (MaxAuthTries 6).
         let (chosen, others): (Vec<_>, Vec<_>) = match &mut agent {
             Some((_, identities)) => std::mem::take(identities).into_iter().partition(is_file),
             None => Default::default(),
@@ -155,21 +241,36 @@ impl LogIn<'_> {
         {
             return Ok(true);
         }
-        for (file, half) in files.iter().zip(&halves) {
-            let tried = half
-                .as_ref()
-                .is_some_and(|half| in_agent.iter().any(|k| k.key_data() == half.key_data()));
-            if !tried && self.is_method_offered(MethodKind::PublicKey) && self.by_file(file).await?
-            {
+
+        let is_in_agent =
+            |half: &PublicKey| in_agent.iter().any(|k| k.key_data() == half.key_data());
+        let files: Vec<&KeyFile> = files
+            .iter()
+            .zip(&halves)
+            .filter(|(file, half)| {
+                // ssh-agent may have the key without the certificate.
+                !half.as_ref().is_some_and(is_in_agent) || read_certificate(&file.path).is_some()
+            })
+            .map(|(file, _)| file)
+            .collect();
+        let mut files = files.into_iter().peekable();
+        if let Some(first) = files.next_if(|file| !file.is_default && !needs_passphrase(&file.path))
+            && self.by_file(first).await?
+        {
+            return Ok(true);
+        }
+        if let Some((client, _)) = &mut agent
+            && !self.hop.auth.identities_only
+            && self.by_agent(client, others).await?
+        {
+            return Ok(true);
+        }
+        for file in files {
+            if self.by_file(file).await? {
                 return Ok(true);
             }
         }
-        match &mut agent {
-            Some((client, _)) if !self.hop.auth.identities_only => {
-                self.by_agent(client, others).await
-            }
-            _ => Ok(false),
-        }
+        Ok(false)
     }
 
     /// Files that exist; the others are noted if somebody wrote them down.
@@ -184,51 +285,131 @@ impl LogIn<'_> {
     }
 
     async fn by_file(&mut self, file: &KeyFile) -> Result<bool, LinkError> {
-        let loaded = match self.load(&file.path).await {
-            Ok(loaded) => loaded,
-            Err(fault) if file.required => {
-                return Err(fault.into_error(self.around.host, &file.path));
-            }
+        if !self.is_method_offered(MethodKind::PublicKey) {
+            return Ok(false);
+        }
+        let path = &file.path;
+        if is_security_key(path) {
+            self.notes.push(format!(
+                "{} is a security key: add it to ssh-agent",
+                path.display()
+            ));
+            return Ok(false);
+        }
+        let certificate = read_certificate(path);
+        if needs_passphrase(path)
+            && let Some(public) = public_half(path)
+            && !self.would_accept(&public, certificate.as_ref()).await?
+        {
+            self.tried.push(format!("key {}", path.display()));
+            return Ok(false);
+        }
+
+        let around = self.around;
+        let key = match around
+            .keys
+            .load_in_thread(path, &around.settings.prompt)
+            .await
+        {
+            Ok(key) => key,
             Err(fault) => {
-                self.notes.push(format!(
-                    "{} wasn't used: {}",
-                    file.path.display(),
-                    fault.reason
-                ));
+                self.notes
+                    .push(format!("{} wasn't used: {}", path.display(), fault.reason));
+                if file.required {
+                    self.key_error
+                        .get_or_insert(fault.into_error(around.host, path));
+                }
                 return Ok(false);
             }
         };
-        let hash = self.hash_for(&loaded.key.algorithm()).await?;
-        let user = self.hop.user.clone();
-        self.tried.push(format!("key {}", file.path.display()));
-        let key = PrivateKeyWithHashAlg::new(loaded.key, hash);
-        if let Some(certificate) = loaded.certificate {
-            let attempt = self
-                .handle
-                .authenticate_openssh_cert(&user, key.clone(), certificate);
-            let result = timeout(self.around.settings.auth_timeout, attempt).await;
-            if self.answer(result)? {
-                return Ok(true);
-            }
+        self.tried.push(format!("key {}", path.display()));
+        if certificate.is_some() && self.sign_in(&key, certificate).await? {
+            return Ok(true);
         }
-        // Without asking first whether the host would take the key: that saves a round trip.
-        let attempt = self.handle.authenticate_publickey_direct(&user, key);
-        let result = timeout(self.around.settings.auth_timeout, attempt).await;
-        self.answer(result)
+        self.sign_in(&key, None).await
     }
 
-    async fn load(&self, path: &Path) -> Result<SigningKey, KeyFault> {
-        let (ring, path) = (Arc::clone(self.around.keys), path.to_owned());
-        let prompt = Arc::clone(&self.around.settings.prompt);
-        tokio::task::spawn_blocking(move || ring.load(&path, prompt.as_ref()))
-            .await
-            .unwrap_or_else(|error| {
-                Err(KeyFault {
-                    missing: false,
-                    reason: error.to_string(),
-                    hints: Vec::new(),
-                })
-            })
+    /// Asks the server whether it would accept the certificate or the key, which needs no private key.
+    async fn would_accept(
+        &mut self,
+        key: &PublicKey,
+        certificate: Option<&Certificate>,
+    ) -> Result<bool, LinkError> {
+        let forms: Vec<_> = certificate.into_iter().map(Some).chain([None]).collect();
+        for certificate in forms {
+            match self
+                .offer_key(key, certificate.cloned(), &mut KeyProbe)
+                .await?
+            {
+                Some(refusal) => self.note(refusal),
+                None => return Ok(true),
+            };
+        }
+        Ok(false)
+    }
+
+    /// Offers the certificate, or else the key. Returns `None` if the server asked for a signature, and `signer` made none.
+    async fn offer_key(
+        &mut self,
+        key: &PublicKey,
+        certificate: Option<Certificate>,
+        signer: &mut impl Signer<Error = SignerFault>,
+    ) -> Result<Option<AuthResult>, LinkError> {
+        let hash = self.hash_for(&key.algorithm()).await?;
+        let (user, handle) = (self.hop.user.clone(), &mut *self.handle);
+        let attempt = async {
+            match certificate {
+                Some(certificate) => {
+                    handle
+                        .authenticate_certificate_with(user, certificate, hash, signer)
+                        .await
+                }
+                None => {
+                    handle
+                        .authenticate_publickey_with(user, key.clone(), hash, signer)
+                        .await
+                }
+            }
+        };
+        match timeout(self.around.settings.auth_timeout, attempt).await {
+            Ok(Ok(result)) => Ok(Some(result)),
+            Ok(Err(SignerFault::NoSignature)) => Ok(None),
+            Ok(Err(SignerFault::ConnectionEnded)) => {
+                Err(self.closed_error(&russh::Error::SendError))
+            }
+            Err(_) => Err(self.timeout_error()),
+        }
+    }
+
+    /// Logs in with the certificate, or else with the key alone.
+    async fn sign_in(
+        &mut self,
+        key: &SigningKey,
+        certificate: Option<Certificate>,
+    ) -> Result<bool, LinkError> {
+        if let Some(mut signer) = key.rsa.clone() {
+            let result = self
+                .offer_key(key.key.public_key(), certificate, &mut signer)
+                .await?;
+            return Ok(result.is_some_and(|result| self.note(result)));
+        }
+
+        let hash = self.hash_for(&key.key.algorithm()).await?;
+        let key = PrivateKeyWithHashAlg::new(Arc::clone(&key.key), hash);
+        let (user, handle) = (&self.hop.user, &mut *self.handle);
+        let limit = self.around.settings.auth_timeout;
+        let result = match certificate {
+            Some(certificate) => {
+                timeout(
+                    limit,
+                    handle.authenticate_openssh_cert(user, key, certificate),
+                )
+                .await
+            }
+            // Without asking first whether the host would take the key: that saves a round trip.
+            None => timeout(limit, handle.authenticate_publickey_direct(user, key)).await,
+        };
+        self.answer(result)
     }
 
     /// SHA-2 for RSA keys; the best that the server announces.
@@ -317,30 +498,6 @@ impl LogIn<'_> {
             }
         }
         Ok(false)
-    }
-
-    async fn by_password(&mut self) -> Result<bool, LinkError> {
-        let Some(password) = self.hop.auth.password.clone() else {
-            return Ok(false);
-        };
-        let user = self.hop.user.clone();
-        if self.hop.auth.by_password && self.is_method_offered(MethodKind::Password) {
-            self.tried.push("password".to_owned());
-            let attempt = self
-                .handle
-                .authenticate_password(&user, password.expose().clone());
-            let result = timeout(self.around.settings.auth_timeout, attempt).await;
-            if self.answer(result)? {
-                return Ok(true);
-            }
-        }
-        if !self.hop.auth.by_keyboard || !self.is_method_offered(MethodKind::KeyboardInteractive) {
-            return Ok(false);
-        }
-        self.tried.push("keyboard-interactive".to_owned());
-        let attempt = answer_prompts(self.handle, &user, password.expose());
-        let result = timeout(self.around.settings.auth_timeout, attempt).await;
-        self.answer(result)
     }
 }
 

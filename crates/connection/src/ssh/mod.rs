@@ -17,6 +17,7 @@ use super::error::LinkError;
 use super::host_key::{HostKey, HostKeyInspection, HostKeyInspector};
 use super::keys::KeyRing;
 use super::pool::{ExecOutput, HostTunnel};
+use super::proxy_command::ProxyProcess;
 use super::settings::ConnectionSettings;
 use super::target::SshHop;
 use russh::client::{self, DisconnectReason, Handle};
@@ -55,6 +56,7 @@ pub(super) struct SshSession {
     reason: Arc<Mutex<Option<String>>>,
     /// The bastion must live as long as what goes through it.
     _via: Option<Arc<SshSession>>,
+    _proxy: Option<ProxyProcess>,
 }
 
 /// What a connection needs from its surroundings.
@@ -132,7 +134,7 @@ pub(super) async fn connect(
     let inspector = Arc::new(inspector);
     let inspected = Arc::default();
     let permit = around.handshakes.acquire().await;
-    let (mut handle, reason, _turn) = handshake(
+    let (mut transport, reason) = handshake(
         around.host,
         hop,
         via.as_ref(),
@@ -142,13 +144,14 @@ pub(super) async fn connect(
     )
     .await?;
     let untrusted = lock(&inspected).untrusted;
-    auth::log_in(&mut handle, hop, untrusted, around).await?;
+    auth::log_in(&mut transport.handle, hop, untrusted, around).await?;
     drop(permit);
     Ok(SshSession {
         host: around.host.to_owned(),
-        handle,
+        handle: transport.handle,
         reason,
         _via: via,
+        _proxy: transport.proxy,
     })
 }
 
@@ -179,13 +182,15 @@ pub(super) async fn scan(
     }
 }
 
-/// Of [`ConnectContext::logins`].
-type LoginTurn<'a> = Option<SemaphorePermit<'a>>;
-type HandshakeResult<'a> = (
-    Handle<SshHandler>,
-    Arc<Mutex<Option<String>>>,
-    LoginTurn<'a>,
-);
+/// A connection whose keys are exchanged.
+struct SshTransportLayer<'a> {
+    handle: Handle<SshHandler>,
+    proxy: Option<ProxyProcess>,
+    /// Of [`ConnectContext::logins`].
+    _turn: Option<SemaphorePermit<'a>>,
+}
+
+type HandshakeResult<'a> = (SshTransportLayer<'a>, Arc<Mutex<Option<String>>>);
 
 /// TCP, banner and key exchange, again when sshd is too busy to answer.
 async fn handshake<'a>(
@@ -207,14 +212,15 @@ async fn handshake<'a>(
         };
         let attempt = exchange(host, hop, via, handler, &heard, around);
         let error = match attempt.await {
-            Ok((handle, turn)) => return Ok((handle, reason, turn)),
+            Ok(transport) => return Ok((transport, reason)),
             Err(error) => error,
         };
         if let Some(error) = lock(inspected).error.take() {
             return Err(error);
         }
         // Dropped before it could say who it is: the sign of a server with too many logins at once.
-        let dropped = matches!(error, LinkError::NotSsh { .. }) && !heard.version();
+        let dropped =
+            matches!(error.without_bastion(), LinkError::NotSsh { .. }) && !heard.version();
         // Of an sshd that starts, or of a full queue of connections.
         let refused =
             matches!(error, LinkError::Refused { .. }) && retries.len() > RETRIES.len() - REFUSED;
@@ -232,7 +238,7 @@ async fn exchange<'a>(
     handler: SshHandler,
     heard: &ReceivedBytes,
     around: Option<&ConnectContext<'a>>,
-) -> Result<(Handle<SshHandler>, LoginTurn<'a>), LinkError> {
+) -> Result<SshTransportLayer<'a>, LinkError> {
     let inspector = Arc::clone(&handler.inspector);
     let preferred =
         algorithms::preferred_algorithms(&hop.algorithms, &inspector.known, &inspector.names)
@@ -253,7 +259,15 @@ async fn exchange<'a>(
         nodelay: true,
         ..client::Config::default()
     });
-    let socket = socket::open(host, hop, via, around.and_then(|around| around.silence)).await?;
+    let (mut proxy, socket) = match &hop.proxy {
+        Some(command) => {
+            ProxyProcess::start(host, command).map(|(proxy, stream)| (Some(proxy), stream))?
+        }
+        None => {
+            let silence = around.and_then(|around| around.silence);
+            (None, socket::open(host, hop, via, silence).await?)
+        }
+    };
     let mut turn = match around {
         Some(around) => around.logins.acquire().await.ok(),
         None => None,
@@ -272,9 +286,17 @@ async fn exchange<'a>(
         }
     };
     match ended {
-        Ok(Ok(handle)) => Ok((handle, turn)),
-        Ok(Err(error)) => Err(exchange_error(host, hop, heard, error)),
-        Err(_) if !heard.anything() => Err(LinkError::Frozen {
+        Ok(Ok(handle)) => Ok(SshTransportLayer {
+            handle,
+            proxy,
+            _turn: turn,
+        }),
+        Ok(Err(error)) => Err(match &mut proxy {
+            Some(proxy) if !heard.anything() => proxy.explain_end(host, hop).await,
+            _ => exchange_error(host, hop, heard, error),
+        }),
+        // A ProxyCommand doesn't say whether it has a TCP connection.
+        Err(_) if !heard.anything() && proxy.is_none() => Err(LinkError::Frozen {
             host: host.to_owned(),
             address: address(hop),
             limit,

@@ -1,4 +1,4 @@
-//! The bytes under SSH: TCP, or a channel of a bastion.
+//! The bytes under SSH: TCP, or a channel of a bastion. For a ProxyCommand, see `proxy_command`.
 
 use super::super::error::LinkError;
 use super::super::pool::HostTunnel;

@@ -3,7 +3,7 @@
 mod read;
 mod words;
 
-pub(super) use read::{ConfigQuery, read};
+pub(super) use read::{ConfigFile, ConfigQuery, read};
 pub(super) use words::{split_line, split_shell};
 
 use std::collections::BTreeMap;
@@ -52,6 +52,17 @@ impl SshConfigOptions {
             .map(String::as_str)
     }
 
+    /// The first argument of a keyword that `none` switches off.
+    pub(super) fn unless_none(&self, keyword: &str) -> Option<&str> {
+        self.first_argument(keyword)
+            .filter(|value| !value.eq_ignore_ascii_case("none"))
+    }
+
+    /// The arguments of each occurrence.
+    pub(super) fn occurrences(&self, keyword: &str) -> &[Vec<String>] {
+        self.values.get(keyword).map_or(&[], Vec::as_slice)
+    }
+
     pub(super) fn is_yes(&self, keyword: &str, default: bool) -> bool {
         self.first_argument(keyword).map_or(default, |v| {
             matches!(v.to_ascii_lowercase().as_str(), "yes" | "true")
@@ -61,7 +72,7 @@ impl SshConfigOptions {
     /// Sets a value unless there is one; IdentityFile adds up.
     pub(super) fn set(&mut self, keyword: &str, args: Vec<String>) {
         let keyword = keyword.to_ascii_lowercase();
-        let adds_up = keyword == "identityfile";
+        let adds_up = keyword == "identityfile" && !self.occurrences(&keyword).contains(&args);
         // Both come from one option of ssh: whichever is set first.
         let rival = match keyword.as_str() {
             "proxyjump" => "proxycommand",
@@ -97,6 +108,9 @@ fn classify_keyword(keyword: &str) -> KeywordTreatment {
         | "identitiesonly"
         | "identityagent"
         | "proxyjump"
+        | "proxycommand"
+        | "preferredauthentications"
+        | "tag"
         | "userknownhostsfile"
         | "globalknownhostsfile"
         | "stricthostkeychecking"
@@ -157,7 +171,6 @@ fn classify_keyword(keyword: &str) -> KeywordTreatment {
         | "connectionattempts"
         | "rekeylimit"
         | "enablesshkeysign"
-        | "preferredauthentications"
         | "streamlocalbindmask"
         | "streamlocalbindunlink"
         | "protocol"
@@ -176,14 +189,14 @@ fn classify_keyword(keyword: &str) -> KeywordTreatment {
         | "obscurekeystroketiming"
         | "enableescapecommandline"
         | "channeltimeout"
-        | "tag"
+        | "rsaminsize"
+        | "versionaddendum"
         | "ignoreunknown"
         | "canonicaldomains"
         | "canonicalizefallbacklocal"
         | "canonicalizemaxdots"
         | "canonicalizepermittedcnames"
         | "warnweakcrypto" => KeywordTreatment::Pointless,
-        "proxycommand" => KeywordTreatment::Unless(&["none"]),
         "hostbasedauthentication"
         | "canonicalizehostname"
         | "verifyhostkeydns"

@@ -24,22 +24,63 @@ struct ConfigReader<'a> {
     options: &'a mut SshConfigOptions,
     /// Where relative includes are looked up.
     folder: &'a Path,
+    /// The host's name after HostName. `None` in the first pass.
+    final_host: Option<&'a str>,
+    wants_final_pass: bool,
 }
 
-/// Adds what a file says to `options`. A missing file says nothing, unless it is `required`. Errors name file and line.
+/// A file of ssh_config.
+pub(crate) struct ConfigFile {
+    pub path: PathBuf,
+    /// Otherwise a missing file says nothing.
+    pub is_required: bool,
+    /// Where relative includes are looked up.
+    pub folder: PathBuf,
+}
+
+/// Adds what the files say to `options`. Errors name file and line.
+///
+/// After a `Match final`, all files are read a second time, and `Host` then sees the name that HostName gave.
 pub(crate) fn read(
-    file: &Path,
-    required: bool,
-    folder: &Path,
+    files: &[ConfigFile],
     query: &ConfigQuery<'_>,
     options: &mut SshConfigOptions,
 ) -> Result<(), String> {
-    ConfigReader {
-        query,
-        options,
-        folder,
+    if read_pass(files, query, options, None)? {
+        let host = host_name(query, options);
+        // The second pass can't change the name any more.
+        options.set("hostname", vec!["%h".to_owned()]);
+        read_pass(files, query, options, Some(&host))?;
     }
-    .file(file, required, 0)
+    Ok(())
+}
+
+/// Returns true if a file asks for the final pass.
+fn read_pass(
+    files: &[ConfigFile],
+    query: &ConfigQuery<'_>,
+    options: &mut SshConfigOptions,
+    final_host: Option<&str>,
+) -> Result<bool, String> {
+    let mut wants_final_pass = false;
+    for file in files {
+        let mut reader = ConfigReader {
+            query,
+            options,
+            folder: &file.folder,
+            final_host,
+            wants_final_pass,
+        };
+        reader.file(&file.path, file.is_required, 0)?;
+        wants_final_pass = reader.wants_final_pass;
+    }
+    Ok(wants_final_pass)
+}
+
+/// Returns the name that would be connected to, in lower case.
+fn host_name(query: &ConfigQuery<'_>, options: &SshConfigOptions) -> String {
+    let name = options.first_argument("hostname").unwrap_or("%h");
+    name.replace("%h", query.original).to_ascii_lowercase()
 }
 
 impl ConfigReader<'_> {
@@ -71,8 +112,8 @@ impl ConfigReader<'_> {
         };
         match keyword.as_str() {
             "host" => {
-                *active =
-                    pattern::list_matches(args.iter().map(String::as_str), self.query.original);
+                let host = self.final_host.unwrap_or(self.query.original);
+                *active = pattern::list_matches(args.iter().map(String::as_str), host);
             }
             "match" => *active = self.matches(&args)?,
             _ if !*active => {}
@@ -122,7 +163,8 @@ impl ConfigReader<'_> {
                 continue;
             }
             if matches!(name.as_str(), "canonical" | "final") {
-                result &= self.beyond_us(&name, result);
+                self.wants_final_pass |= name == "final" && !negated;
+                result &= self.final_host.is_some() != negated;
                 continue;
             }
             let value = args
@@ -138,20 +180,17 @@ impl ConfigReader<'_> {
     }
 
     fn criterion(&mut self, name: &str, value: &str, still: bool) -> Result<bool, String> {
-        let host = self
-            .options
-            .first_argument("hostname")
-            .unwrap_or(self.query.original);
         let user = self
             .options
             .first_argument("user")
             .unwrap_or(self.query.local_user);
         let text = match name {
-            "host" => host,
-            "originalhost" => self.query.original,
+            "host" => return Ok(matches_host(value, &host_name(self.query, self.options))),
+            "originalhost" => return Ok(matches_host(value, self.query.original)),
+            "tagged" => self.options.first_argument("tag").unwrap_or_default(),
             "user" => user,
             "localuser" => self.query.local_user,
-            "exec" | "localnetwork" | "tagged" | "command" | "version" | "sessiontype" => {
+            "exec" | "localnetwork" | "command" | "version" | "sessiontype" => {
                 return Ok(self.beyond_us(name, still));
             }
             _ => return Err(format!("Match has the unknown criterion {name}")),
@@ -161,11 +200,18 @@ impl ConfigReader<'_> {
 
     /// Only the ssh program can tell whether this matches; it has to, if everything before did.
     fn beyond_us(&mut self, name: &str, still: bool) -> bool {
-        if still {
-            self.options.unhonoured.push(format!("Match {name}"));
+        let criterion = format!("Match {name}");
+        if still && !self.options.unhonoured.contains(&criterion) {
+            self.options.unhonoured.push(criterion);
         }
         false
     }
+}
+
+/// `Match` compares host names without their case.
+fn matches_host(patterns: &str, host: &str) -> bool {
+    let patterns = patterns.to_ascii_lowercase();
+    pattern::list_matches(patterns.split(','), &host.to_ascii_lowercase())
 }
 
 fn split_assignment(arg: &str) -> Vec<&str> {

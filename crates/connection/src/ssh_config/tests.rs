@@ -17,7 +17,12 @@ fn from_file(file: &Path, folder: &Path, host: &str) -> Result<SshConfigOptions,
         home: Path::new("/home/me"),
     };
     let mut options = SshConfigOptions::default();
-    read(file, true, folder, &query, &mut options)?;
+    let file = ConfigFile {
+        path: file.to_owned(),
+        is_required: true,
+        folder: folder.to_owned(),
+    };
+    read(&[file], &query, &mut options)?;
     Ok(options)
 }
 
@@ -91,8 +96,8 @@ fn host_and_match_choose() {
 #[test]
 fn what_only_ssh_can_do_is_named_when_it_may_apply() {
     assert_eq!(
-        options("ProxyCommand nc %h %p", "h").unhonoured,
-        ["proxycommand nc %h %p"]
+        options("BindAddress 10.0.0.1", "h").unhonoured,
+        ["bindaddress 10.0.0.1"]
     );
     assert!(
         options(
@@ -116,7 +121,11 @@ fn what_only_ssh_can_do_is_named_when_it_may_apply() {
         ["somethingnew 1"]
     );
     let both = options("ProxyJump b\nProxyCommand nc %h %p", "h");
-    assert!(both.unhonoured.is_empty(), "the first of the two wins");
+    assert_eq!(
+        both.first_argument("proxycommand"),
+        None,
+        "the first of the two wins"
+    );
 }
 
 #[test]
@@ -227,6 +236,60 @@ fn agrees_with_the_ssh_program() {
             assert_eq!(Some(value), expected, "{keyword} of {host}");
         }
     }
+}
+
+#[test]
+fn the_final_pass_agrees_with_the_ssh_program() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("config");
+    let blocks = "Host a b\n HostName %h.Lab\n IdentityFile /one\nHost a.lab\n User second\n HostName late\n\
+                  Match canonical host B.*\n Port 5\nMatch originalhost A\n ProxyCommand sh -c 'nc \"%h\"  %p' # kept\n";
+    for last in [
+        "Match all",
+        "Match final all",
+        "Match final host a.lab",
+        "Match final !host a.lab",
+        "Match canonical all",
+    ] {
+        std::fs::write(
+            &file,
+            format!("{blocks}{last}\n Port 7\n IdentityFile /two\nHost *\n IdentityFile /last\n"),
+        )
+        .unwrap();
+        for host in ["a", "b", "c"] {
+            let ours = from_file(&file, folder.path(), host).unwrap();
+            assert!(ours.unhonoured.is_empty(), "{:?}", ours.unhonoured);
+            let theirs = ssh_says(&file, host);
+            let local_user = theirs
+                .iter()
+                .any(|(key, value)| key == "user" && value != "second");
+            assert_eq!(
+                ours.first_argument("user").is_none(),
+                local_user,
+                "{last}: {host}"
+            );
+            for (keyword, default) in [
+                ("port", Some("22")),
+                ("identityfile", None),
+                ("proxycommand", None),
+            ] {
+                let mut values: Vec<&str> = ours.all_values(keyword).collect();
+                if values.is_empty() {
+                    values.extend(default);
+                }
+                let expected = theirs.iter().filter(|(key, _)| key == keyword);
+                let expected: Vec<&str> = expected.map(|(_, value)| value.as_str()).collect();
+                assert_eq!(values, expected, "{last}: {keyword} of {host}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_tag_chooses_a_block() {
+    let config = "Host a\n Tag lab\nMatch tagged lab\n Port 5\n";
+    assert_eq!(options(config, "a").first_argument("port"), Some("5"));
+    assert_eq!(options(config, "b").first_argument("port"), None);
 }
 
 #[test]

@@ -14,7 +14,12 @@ pub(crate) fn split_line(line: &str) -> Result<Option<(String, Vec<String>)>, St
     let (keyword, rest) = line.split_at(end);
     let rest = rest.trim_start();
     let rest = rest.strip_prefix('=').unwrap_or(rest);
-    let args = WordSyntax::SshConfig.split_texts(rest)?;
+    let args = if keyword.eq_ignore_ascii_case("proxycommand") && !rest.is_empty() {
+        // Its quotes and comments are the shell's.
+        vec![rest.trim_start().to_owned()]
+    } else {
+        WordSyntax::SshConfig.split_texts(rest)?
+    };
     if args.is_empty() {
         return Err(format!("{keyword} has no value"));
     }
