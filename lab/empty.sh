@@ -91,6 +91,7 @@ serve_sources() {
   registry_settings "$store" "$NET.1:$REGISTRY_PORT" >"$STATE/registry.yml"
   in_background "$store/docker-registry" serve "$STATE/registry.yml"
   in_background "$store/busybox" httpd -f -p "$NET.1:$REPOSITORY_PORT" -h "$store/packages"
+  [ ! -e "$STATE/checkout" ] || serve_files
   [ -e "$STATE/packages" ] || return 0
   in_background socat "OPENSSL-LISTEN:$REPOSITORY_TLS_PORT,bind=$NET.1,fork,reuseaddr,verify=0,cert=$(repository_certificate)" "TCP:$NET.1:$REPOSITORY_PORT"
   has_dockershim || return 0

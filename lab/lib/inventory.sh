@@ -12,9 +12,9 @@ inventory() {
   [ "$known" = "$STATE/known_hosts" ] || known_hosts "$@" >"$known"
   local members planes nodes host
   members=$(comm_words "$(cat "$STATE/etcd" 2>/dev/null || true)" "$*")
-  planes=$members
+  planes=$(comm_words "$(control_plane_nodes)" "$*")
   nodes=
-  for host; do [[ " $planes " == *" $host "* ]] || nodes="$nodes $host"; done
+  for host; do [[ " $members " == *" $host "* ]] || nodes="$nodes $host"; done
   cat <<TEXT
 # Lab $LAB, written by \`lab inventory\`. Its hosts are reached from the lab's own network: lab/lab in kopsrun ...
 all:
@@ -38,9 +38,12 @@ TEXT
   printf '    k8s_cluster:\n      children:\n        kube_control_plane:\n        kube_node:\n'
 }
 
+# In most layouts, every etcd member is one.
+control_plane_nodes() { cat "$STATE/planes" 2>/dev/null || cat "$STATE/etcd" 2>/dev/null || true; }
+
 # Those who run Kubernetes rarely log in as root.
 inventory_vars() {
-  if [[ -e $STATE/kubernetes || -e $STATE/packages ]]; then
+  if [[ -e $STATE/kubernetes || -e $STATE/packages || -e $STATE/checkout ]]; then
     printf '    ansible_user: ops\n    ansible_become: true\n'
   else
     echo '    ansible_user: root'

@@ -187,7 +187,7 @@ TEXT
 kubectl() {
   local plane own=
   # There, every admin.conf names the first control plane, which may be off.
-  [[ ! -e $STATE/kubespray && ! -e $STATE/packages ]] || own=yes
+  [[ ! -e $STATE/kubespray && ! -e $STATE/packages && ! -e $STATE/checkout ]] || own=yes
   for plane in $(cat "$STATE/etcd") $(ls "$STATE/hosts"); do
     ! running "$plane" || [ ! -e "$(host_dir "$plane")/root$CONF/admin.conf" ] ||
       GOGC=2000 GOMAXPROCS=1 exec nsenter --net="/run/netns/$NETNS" "$(kubernetes_programs "$(kubernetes_version)")/kubectl" \

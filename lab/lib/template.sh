@@ -31,17 +31,19 @@ clone() {
 # "PROGRAM VERSION" of a layout's name.
 layout_of() {
   case $1 in
-    etcd-3* | kubernetes-v[0-9]* | kubespray-v[0-9]* | kubeadm-v[0-9]* | packages-v[0-9]* | balanced-v1.33.4) echo "${1%%-*} ${1#*-}" ;;
-    *) die "no such layout: '$1'; there are etcd-VERSION, kubespray-VERSION, kubernetes-VERSION, kubeadm-VERSION, packages-VERSION and balanced-v1.33.4" ;;
+    etcd-3* | kubernetes-v[0-9]* | kubespray-v[0-9]* | kubeadm-v[0-9]* | packages-v[0-9]* | balanced-v1.33.4 | checkout-v1.33.4) echo "${1%%-*} ${1#*-}" ;;
+    *) die "no such layout: '$1'; there are etcd-VERSION, kubespray-VERSION, kubernetes-VERSION, kubeadm-VERSION, packages-VERSION, balanced-v1.33.4 and checkout-v1.33.4" ;;
   esac
 }
 
 # Another recipe, image, choice of hosts or pace of etcd is another template.
 template_dir() {
-  local sum sources=
+  local sum sources= pace=${LAB_ETCD:-}
   # Its hosts trust the key of one repository.
   [[ $1 != packages-* && $1 != balanced-* ]] || sources=$(choose_sources "${1#*-}"; fetch_sources_once; cat "$HERE/empty.sh" "$(repository_certificate)" "$(sources_store)"/packages/*/*/*/deb/Release.key) || exit
-  sum=$(echo "${LAB_ETCD:-} $*$sources" | sha256sum | cut -c1-8)
+  # kubespray sets the pace of its etcd.
+  [[ $1 != checkout-* ]] || { pace=; sources=$(set -e; checkout_recipe "${1#*-}"); } || exit
+  sum=$(echo "$pace $*$sources" | sha256sum | cut -c1-8)
   echo "$STORE/templates/$1-$(recipe)-$sum"
 }
 
@@ -76,6 +78,7 @@ make_template() { # directory, layout, hosts
       kubeadm) kubeadm "$version" "$@" ;;
       packages) from_packages "$version" "$@" ;;
       balanced) BALANCED=yes from_packages "$version" "$@" ;;
+      checkout) from_checkout "$version" "$@" ;;
     esac
     [ "$program" = etcd ] || let_go_of_leases "$@"
     each power_off "$@"
@@ -107,7 +110,7 @@ keep_template() { # directory, hosts
     mv "$(host_dir "$host")/up" "$dir.new/disks/$host"
     cp "$(host_dir "$host")/known" "$dir.new/known/$host"
   done
-  (cd "$STATE" && cp -a --parents id id.pub known_hosts mirrors image without-logind pki etcd etcd-version kubernetes kubeadm kubespray packages sources \
+  (cd "$STATE" && cp -a --parents id id.pub known_hosts mirrors image without-logind pki etcd etcd-version kubernetes kubeadm kubespray packages sources checkout planes \
     "$dir.new/lab/" 2>/dev/null) || true
   # Each host has programs of its own, which are the same everywhere: half a gigabyte a host on the disk and in memory.
   hardlink --quiet --content --minimum-size 1M "$dir.new/disks" "$(kubernetes_store)"/v* "$STORE"/etcd/* "$BUILT" 2>/dev/null || true
@@ -116,14 +119,13 @@ keep_template() { # directory, hosts
 
 # Everything that a copy says of itself at first is what was true of the template: only what was said since counts.
 until_cloned_cluster_serves() { # layout, when it was powered on, hosts
-  local layout=$1 since=$2 host planes
+  local layout=$1 since=$2 host
   shift 2
-  planes=$(cat "$STATE/etcd")
-  for host in $planes; do
+  for host in $(members); do
     [ -e "$STATE/kubeadm" ] || inside "$host" systemctl start etcd || die "etcd doesn't start on $host; see: lab sh $host journalctl -u etcd"
   done
   case $layout in etcd-*) return 0 ;; esac
-  for host in $planes; do serving "$host"; done
-  nodes_ready "$since" $#
-  case $layout in kubespray-* | packages-* | balanced-*) addons_ready "$since" ;; esac
+  for host in $(control_plane_nodes); do serving "$host"; done
+  nodes_ready "$since" $(($# - $(members | wc -w) + $(control_plane_nodes | wc -w)))
+  case $layout in kubespray-* | packages-* | balanced-* | checkout-*) addons_ready "$since" ;; esac
 }
