@@ -47,6 +47,12 @@ fn workers_are_drained_and_removed_while_a_service_goes_on() {
 fn init_keeps_the_user_and_the_bastion_of_an_alias() {
     let mut cluster = KubeCluster::on("alias", NEW, &["node1", "node4"]);
     cluster.0.more(&["node9"]);
+    cluster.kubectl(&[
+        "label",
+        "node",
+        "node1",
+        "node-role.kubernetes.io/control-plane=",
+    ]);
     let lab = &cluster.0;
     lab.write(".ssh/known_hosts", &lab.run(&["known-hosts"]));
     let login = format!("  User ops\n  IdentityFile {}\n", lab.ssh_key().display());

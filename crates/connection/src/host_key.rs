@@ -5,7 +5,6 @@ use super::host_key_questions::HostKeyQuestions;
 use super::known_hosts::{self, HostNames, KnownHosts, KnownHostsCache, KnownHostsMatch};
 use super::settings::HostKeyPolicy;
 use super::target::{ConnectionTarget, HostKeyRules, SshHop};
-use futures::FutureExt;
 use russh::keys::{HashAlg, PublicKey, PublicKeyOrCertificate};
 use std::io;
 use std::path::PathBuf;
@@ -260,7 +259,7 @@ pub async fn scan_host_key(
     target: &ConnectionTarget,
     pool: &super::ConnectionPool,
 ) -> Result<HostKey, LinkError> {
-    pool.shared().scan(target).boxed().await
+    pool.scan_key(target).await
 }
 
 /// Makes `key` the only one that the user's files of known hosts hold for the host. Other lines stay as they are.

@@ -53,6 +53,6 @@ pub use settings::{
 };
 pub use ssh::SILENCE;
 pub use target::{
-    AddressFamily, AlgorithmLists, AuthMethod, ConnectionMethod, ConnectionTarget, HostKeyRules,
-    KeyFile, ProxyCommand, SshAuth, SshHop, SshProgram,
+    AddressFamily, AlgorithmLists, ConnectionMethod, ConnectionTarget, HostKeyRules, KeyFile,
+    ProxyCommand, SshAuth, SshAuthMethod, SshHop, SshProgram,
 };

@@ -114,7 +114,7 @@ pub struct SshAuth {
     pub agent_socket: Option<PathBuf>,
     pub password: Option<Secret<String>>,
     /// The methods to try, in the order of PreferredAuthentications, without those that are switched off.
-    pub methods: Vec<AuthMethod>,
+    pub methods: Vec<SshAuthMethod>,
     /// GSSAPIAuthentication.
     pub allows_kerberos: bool,
     /// ControlPath is set, so ssh may find a connection that is logged in already.
@@ -133,7 +133,7 @@ impl SshAuth {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AuthMethod {
+pub enum SshAuthMethod {
     PublicKey,
     Password,
     KeyboardInteractive,

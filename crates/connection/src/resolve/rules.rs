@@ -4,7 +4,7 @@ use super::ResolveError;
 use super::parse_values::PercentTokens;
 use crate::settings::HostKeyPolicy;
 use crate::ssh_config::SshConfigOptions;
-use crate::target::{AuthMethod, HostKeyRules, KeyFile, SshAuth};
+use crate::target::{HostKeyRules, KeyFile, SshAuth, SshAuthMethod};
 use std::path::{Path, PathBuf};
 
 /// Default private keys under `~/.ssh`, offered where nobody names one and they exist.
@@ -55,19 +55,19 @@ pub(super) fn auth(options: &SshConfigOptions, tokens: &mut PercentTokens<'_>) -
     }
 }
 
-fn list_methods(options: &SshConfigOptions) -> Vec<AuthMethod> {
+fn list_methods(options: &SshConfigOptions) -> Vec<SshAuthMethod> {
     let preferred = options
         .first_argument("preferredauthentications")
         .unwrap_or("publickey,password,keyboard-interactive");
     let is_on = |keyword: &str| options.is_yes(keyword, true);
     let method = |name: &str| match name {
-        "publickey" if is_on("pubkeyauthentication") => Some(AuthMethod::PublicKey),
-        "password" if is_on("passwordauthentication") => Some(AuthMethod::Password),
+        "publickey" if is_on("pubkeyauthentication") => Some(SshAuthMethod::PublicKey),
+        "password" if is_on("passwordauthentication") => Some(SshAuthMethod::Password),
         "keyboard-interactive"
             if is_on("kbdinteractiveauthentication")
                 && is_on("challengeresponseauthentication") =>
         {
-            Some(AuthMethod::KeyboardInteractive)
+            Some(SshAuthMethod::KeyboardInteractive)
         }
         _ => None,
     };

@@ -5,7 +5,7 @@ use super::super::keys::{
     SigningKey, is_security_key, needs_passphrase, public_half, read_certificate,
 };
 use super::super::rsa_signer::SignerFault;
-use super::super::target::{AuthMethod, KeyFile, SshHop};
+use super::super::target::{KeyFile, SshAuthMethod, SshHop};
 use super::{ConnectContext, SshHandler, address};
 use russh::client::{AuthResult, Handle, KeyboardInteractiveAuthResponse};
 use russh::keys::agent::AgentIdentity;
@@ -41,9 +41,9 @@ struct LogIn<'a> {
 }
 
 /// Signs nothing. To be asked shows that the server would accept the key.
-struct KeyProbe;
+struct AcceptanceProbe;
 
-impl Signer for KeyProbe {
+impl Signer for AcceptanceProbe {
     type Error = SignerFault;
 
     async fn auth_sign(
@@ -122,8 +122,8 @@ impl LogIn<'_> {
         Ok(false)
     }
 
-    async fn try_method(&mut self, method: AuthMethod) -> Result<bool, LinkError> {
-        if method == AuthMethod::PublicKey {
+    async fn try_method(&mut self, method: SshAuthMethod) -> Result<bool, LinkError> {
+        if method == SshAuthMethod::PublicKey {
             return self.by_keys().await;
         }
         let hop = self.hop;
@@ -138,7 +138,7 @@ impl LogIn<'_> {
         let limit = self.around.settings.auth_timeout;
         let password = password.expose();
         let result = match method {
-            AuthMethod::Password if self.is_method_offered(MethodKind::Password) => {
+            SshAuthMethod::Password if self.is_method_offered(MethodKind::Password) => {
                 self.tried.push("password".to_owned());
                 timeout(
                     limit,
@@ -147,7 +147,7 @@ impl LogIn<'_> {
                 )
                 .await
             }
-            AuthMethod::KeyboardInteractive
+            SshAuthMethod::KeyboardInteractive
                 if self.is_method_offered(MethodKind::KeyboardInteractive) =>
             {
                 self.tried.push("keyboard-interactive".to_owned());
@@ -338,7 +338,7 @@ impl LogIn<'_> {
         let forms: Vec<_> = certificate.into_iter().map(Some).chain([None]).collect();
         for certificate in forms {
             match self
-                .offer_key(key, certificate.cloned(), &mut KeyProbe)
+                .offer_key(key, certificate.cloned(), &mut AcceptanceProbe)
                 .await?
             {
                 Some(refusal) => self.note(refusal),
