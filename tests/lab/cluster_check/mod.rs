@@ -24,6 +24,8 @@ pub struct ClusterCheck<'a> {
     /// The hosts of the etcd members.
     members: Vec<String>,
     nodes: Vec<String>,
+    /// Nodes that the scenario has killed or cut off. They must exist, and nothing else is asked of them.
+    unreachable: Vec<String>,
     /// Findings that this scenario is known to have.
     known: Vec<&'static str>,
     /// How long a new pod may take to run, and then to go.
@@ -45,6 +47,7 @@ impl<'a> ClusterCheck<'a> {
             control_planes: owned(control_planes),
             members: owned(control_planes),
             nodes: owned(nodes),
+            unreachable: Vec::new(),
             known: Vec::new(),
             pod_seconds: 30,
             network: "10.99.0",
@@ -59,6 +62,12 @@ impl<'a> ClusterCheck<'a> {
     /// For an etcd that is not on the control-plane nodes.
     pub fn with_members(mut self, members: &[&str]) -> Self {
         self.members = members.iter().map(|&name| name.to_owned()).collect();
+        self
+    }
+
+    /// For a cluster that must work without these nodes.
+    pub fn with_unreachable(mut self, nodes: &[&str]) -> Self {
+        self.unreachable = nodes.iter().map(|&name| name.to_owned()).collect();
         self
     }
 
@@ -102,6 +111,9 @@ impl<'a> ClusterCheck<'a> {
     fn findings(&self) -> Vec<String> {
         let parts: &[fn(&Self) -> Vec<String>] = if self.nodes.is_empty() {
             &[Self::etcd]
+        } else if self.members.iter().any(|host| self.is_unreachable(host)) {
+            // The members can't be compared, and `doctor` rightly finds much.
+            &[Self::hosts, Self::objects, Self::pods]
         } else {
             &[
                 Self::hosts,
@@ -136,7 +148,9 @@ impl<'a> ClusterCheck<'a> {
             .iter()
             .any(|what| one["what"] == *what)
                 || one["message"].to_string().contains(" tolerate");
-            is_ours && !is_given && one["state"] != "fine"
+            let text = one.to_string();
+            let is_expected = self.unreachable.iter().any(|node| text.contains(node));
+            is_ours && !is_given && !is_expected && one["state"] != "fine"
         };
         all.iter()
             .filter(counts)
@@ -163,8 +177,17 @@ impl<'a> ClusterCheck<'a> {
         )
     }
 
+    fn is_unreachable(&self, host: &str) -> bool {
+        self.unreachable.iter().any(|node| node == host)
+    }
+
+    fn reachable_nodes(&self) -> impl Iterator<Item = &String> {
+        self.nodes.iter().filter(|node| !self.is_unreachable(node))
+    }
+
     fn hosts(&self) -> Vec<String> {
-        self.nodes.iter().flat_map(|host| self.host(host)).collect()
+        let nodes = self.reachable_nodes();
+        nodes.flat_map(|host| self.host(host)).collect()
     }
 
     fn host(&self, host: &str) -> Vec<String> {

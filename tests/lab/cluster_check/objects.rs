@@ -27,7 +27,7 @@ impl ClusterCheck<'_> {
         }
         for node in nodes() {
             let (host, text) = (name(node), node.to_string());
-            if !is(node, "Ready") {
+            if !is(node, "Ready") && !self.is_unreachable(&host) {
                 found.push(format!("{host} isn't ready"));
             }
             if node["spec"]["unschedulable"] == true {

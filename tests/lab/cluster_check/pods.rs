@@ -23,6 +23,8 @@ impl ClusterCheck<'_> {
             "-n",
             "kube-system",
             "kube-dns",
+            // kubespray's name for it.
+            "coredns",
             "--ignore-not-found",
             "-o",
             "name",
@@ -37,7 +39,7 @@ impl ClusterCheck<'_> {
             "metadata": { "name": "check", "labels": { "app": "check" } },
             "spec": { "selector": { "app": "check" }, "ports": [{ "port": 80 }], "publishNotReadyAddresses": true },
         });
-        let pods = self.nodes.iter().map(|node| {
+        let pods = self.reachable_nodes().map(|node| {
             json!({
                 "apiVersion": "v1", "kind": "Pod",
                 "metadata": { "name": format!("check-{node}"), "labels": { "app": "check", "node": node } },
