@@ -17,7 +17,7 @@ STATIC := $(shell uname -m)-unknown-linux-musl
 TEST_LABS := test-$(shell stat -c %i .)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup builders build programs release agents static dist book lab lab-built test test-full test-long chaos hostile root demo-build demo cast lint bench clean-lab
+.PHONY: help setup builders build programs release agents static dist book lab lab-built test test-full test-long chaos kubespray hostile root demo-build demo cast lint bench clean-lab
 
 help:  ## this list
 	@sed -n 's/^\([a-z-]*\):.*  ## /\1|/p' Makefile | while IFS='|' read -r name text; do printf '  make %-10s %s\n' "$$name" "$$text"; done
@@ -91,6 +91,12 @@ test test-full test-long:
 
 chaos: root programs lab  ## a random history of operations and faults on real machines (as root); SEED=7: that one; MINUTES=60: more, and shrink a failure; HISTORY='…': these events
 	KOPSRUN_CHAOS_HISTORY="$$HISTORY" KOPSRUN_CHAOS=$${SEED:-$$RANDOM}:$${MINUTES:-0} cargo nextest run --workspace --profile chaos --run-ignored only --no-capture -E 'binary(lab) & test(/^chaos::/)'
+
+kubespray: export KOPSRUN_KUBESPRAY = $(abspath $(FROM))
+kubespray: export KOPSRUN_KUBESPRAY_NEXT = $(abspath $(TO))
+kubespray: root programs lab  ## replace nodes and upgrade with the real kubespray (as root); FROM, TO: checkouts of 2.29 and 2.30; OTHERS='…': plan with these too
+	@[ -n "$(FROM)" ] && [ -n "$(TO)" ] || { echo 'usage: make kubespray FROM=CHECKOUT TO=CHECKOUT'; exit 1; }
+	KOPSRUN_KUBESPRAY_OTHERS=$$(tr ' ' : <<<'$(abspath $(OTHERS))') cargo nextest run --workspace --run-ignored only --no-capture -E 'binary(lab) & test(/^real_kubespray::/)'
 
 hostile: programs  ## parsers and what reads from hosts get hostile input, a minute each; KOPSRUN_HOSTILE=SECONDS:SEED for more
 	KOPSRUN_HOSTILE=$${KOPSRUN_HOSTILE:-60:$$RANDOM} cargo nextest run --workspace --lib --no-fail-fast --success-output immediate hostile

@@ -54,6 +54,7 @@ mod packages;
 mod patch;
 mod play;
 mod quirks;
+mod real_kubespray;
 mod rebuild;
 mod recorded_states;
 mod recover;

@@ -6,6 +6,7 @@
 #![allow(clippy::print_stderr, reason = "people read what took long")]
 #![allow(dead_code, reason = "every test file uses a part of it")]
 
+pub mod checkout;
 pub mod empty;
 mod guard;
 pub mod kubernetes;
