@@ -1,6 +1,7 @@
 //! Keeps the recordings in `tests/vectors/states` true: they must give the plans that real clusters
 //! give. `INSTA_UPDATE=always` records them anew. `tests/cli/recorded_plans.rs` uses them.
 
+use crate::machines::checkout::KUBE_NODES;
 use crate::machines::kubernetes::{KubeCluster, NEW, NODES, OLD};
 use crate::machines::{FinishedCommand, TestLab};
 use crate::nodes::{arrange, falls_silent};
@@ -26,7 +27,8 @@ fn describe_bare_pod() -> String {
     pod.to_string()
 }
 
-/// The commands whose results a recording must give. node5 is an empty machine.
+/// The commands whose results a recording must give. node5 is an empty machine, and in
+/// kubespray's cluster a worker.
 const COMMANDS: [&str; 12] = [
     "remove-node node1 CONSENTS --plan",
     "remove-node node3 --fenced node3 CONSENTS --plan",
@@ -118,11 +120,7 @@ fn check_layout(mut cluster: KubeCluster, layout: &str, member: &str) {
     let lab = &cluster.0;
     let compare = |state: &str| compare_recording(lab, &format!("{layout}-{state}"), member);
     arrange(lab, &NODES[..3], &NODES[3..5], &[]);
-    cluster.apply(&describe_bare_pod());
-    plant_password(lab);
-    cluster.until("the controllers have leaders", || {
-        !lab.kopsrun(&["status"]).text().contains("Lease")
-    });
+    prepare_recording(&cluster, &NODES[..4]);
     let mut differences = compare("healthy");
 
     lab.run(&["kill", "node3", "node4"]);
@@ -138,14 +136,22 @@ fn check_layout(mut cluster: KubeCluster, layout: &str, member: &str) {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
+fn prepare_recording(cluster: &KubeCluster, nodes: &[&str]) {
+    cluster.apply(&describe_bare_pod());
+    plant_password(&cluster.0, nodes);
+    cluster.until("the controllers have leaders", || {
+        !cluster.0.kopsrun(&["status"]).text().contains("Lease")
+    });
+}
+
 /// Puts a password where the files of a node usually have one.
-fn plant_password(lab: &TestLab) {
+fn plant_password(lab: &TestLab, nodes: &[&str]) {
     let script = format!(
         "mkdir -p /etc/systemd/system/kubelet.service.d && \
          printf '[Service]\\nEnvironment=REGISTRY_LOGIN={PASSWORD}\\n' \
          > /etc/systemd/system/kubelet.service.d/login.conf && systemctl daemon-reload"
     );
-    for host in &NODES[..4] {
+    for host in nodes {
         lab.sh(host, &script);
     }
 }
@@ -162,4 +168,20 @@ fn static_pods_of_kubeadm() {
 fn systemd_units_and_local_balancers() {
     let cluster = KubeCluster::on("record-units", NEW, &NODES[..4]);
     check_layout(cluster, "units", "etcd3");
+}
+
+/// node3 has only an etcd member.
+#[test]
+#[ignore = "by hand: no package registry has kubespray"]
+fn cluster_of_the_real_kubespray() {
+    let cluster = KubeCluster::of_checkout("record-kubespray");
+    let lab = &cluster.0;
+    let compare = |state: &str| compare_recording(lab, &format!("kubespray-{state}"), "etcd3");
+    prepare_recording(&cluster, &KUBE_NODES);
+    let mut differences = compare("healthy");
+
+    lab.run(&["kill", "node3", "node4"]);
+    falls_silent(&cluster, "node4");
+    differences.extend(compare("two-dead"));
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
