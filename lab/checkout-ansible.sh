@@ -24,6 +24,9 @@ install_ansible() { # directory
 # ansible-playbook ARGUMENTS. SSH's shared connections get a directory of this lab, because all labs have the same addresses.
 real_ansible_playbook() {
   fetch_ansible_once
+  # Otherwise the lab's ssh_config would take their place, and Ansible would log in again for each task.
+  ANSIBLE_SSH_ARGS=$(sed -n 's/^ssh_args *= *//p' "$KOPSRUN_KUBESPRAY/ansible.cfg")
+  export ANSIBLE_SSH_ARGS
   ANSIBLE_SSH_CONTROL_PATH_DIR=$STATE/ssh PYTHONPYCACHEPREFIX=$(ansible_store)/pycache LC_ALL=C.UTF-8 \
     run_in_checkout "$(ansible_store)/bin/ansible-playbook" "$@"
 }
