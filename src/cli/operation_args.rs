@@ -425,6 +425,7 @@ impl RenderedVariables {
             });
             let of_target = Arc::clone(&variables);
             let of_become = Arc::clone(&variables);
+            let become_pool = pool.clone();
             let pool = pool.clone();
             let user = user.clone();
             let escalation = escalation.clone();
@@ -435,6 +436,8 @@ impl RenderedVariables {
                     Ok(variables.value(host, name)?.map(|value| value.to_json()))
                 }),
                 escalate: Arc::new(move |host| {
+                    let target = of_become.resolve_target(host, &become_pool)?;
+                    let user = target.configured_user.or_else(|| user.clone());
                     of_become.escalation(host, user.as_deref(), &escalation)
                 }),
             }
