@@ -53,8 +53,9 @@ impl KubesprayCheckout {
         let living: Vec<_> = hosts.difference(&dead).map(String::as_str).collect();
         let living = living.join(",");
         request.limit = Some(living.clone());
-        // kubespray's own gathering takes addresses from the cache, if that has any.
+        // kubespray's own gathering trusts the cache, which may describe a replaced machine.
         let mut setup = request.clone();
+        setup.facts.flush = true;
         setup.source = PlaySource::Task {
             pattern: "all".to_owned(),
             module: "gather_facts".to_owned(),
