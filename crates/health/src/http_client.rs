@@ -16,6 +16,7 @@ pub enum TrustedCas<'a> {
 /// The PEM bundle is malformed.
 pub fn client_builder(trusted: TrustedCas<'_>) -> reqwest::Result<ClientBuilder> {
     // This fails only if a provider is installed already, and ring is the only one in the program.
+    #[expect(deprecated, reason = "ring lacks post-quantum key exchange")]
     let _installed_before =
         tokio_rustls::rustls::crypto::ring::default_provider().install_default();
     let builder = Client::builder()

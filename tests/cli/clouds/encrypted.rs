@@ -19,12 +19,13 @@ async fn serve() -> (String, String) {
     let server = CertificateParams::new(vec!["localhost".to_owned()]).expect("parameters");
     let server = server.signed_by(&key, &authority).expect("a certificate");
     let key = PrivateKeyDer::try_from(key.serialize_der()).expect("a key");
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .expect("versions")
-        .with_no_client_auth()
-        .with_single_cert(vec![server.der().clone()], key)
-        .expect("a configuration");
+    let config =
+        ServerConfig::builder_with_provider(Arc::new(kopsrun::cluster::pki::tls_provider()))
+            .with_safe_default_protocol_versions()
+            .expect("versions")
+            .with_no_client_auth()
+            .with_single_cert(vec![server.der().clone()], key)
+            .expect("a configuration");
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
         .await
         .expect("a free port");

@@ -134,7 +134,7 @@ async fn upload_parts(
 
 fn build(bucket: &BucketSettings) -> object_store::Result<AmazonS3> {
     // This fails only if a provider is installed already, and ring is the only one in the program.
-    let _set_before = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+    let _set_before = kopsrun_cluster::pki::tls_provider().install_default();
 
     // Buckets with object lock refuse uploads without this header, even if they ignore the
     // checksum.

@@ -8,7 +8,7 @@ use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
 use tokio_rustls::rustls::crypto::{
-    WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature,
+    WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
 };
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::{
@@ -21,7 +21,7 @@ pub(crate) async fn connect(
     host: &str,
     certificate: Vec<u8>,
 ) -> io::Result<HostTunnel> {
-    let provider = ring::default_provider();
+    let provider = super::tls_provider();
     let verifier = PinnedCertificate {
         certificate,
         algorithms: provider.signature_verification_algorithms,

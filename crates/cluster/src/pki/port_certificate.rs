@@ -13,7 +13,7 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
+use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::{
     CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject,
 };
@@ -143,7 +143,7 @@ struct CertificateProbe {
 impl CertificateProbe {
     fn new() -> Self {
         Self {
-            provider: Arc::new(ring::default_provider()),
+            provider: Arc::new(super::tls_provider()),
             seen: Mutex::default(),
         }
     }

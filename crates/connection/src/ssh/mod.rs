@@ -249,16 +249,16 @@ async fn exchange<'a>(
                     "choose an algorithm that kopsrun supports, or remove the option".to_owned(),
                 ],
             })?;
-    let config = Arc::new(client::Config {
-        preferred,
-        window_size: WINDOW,
-        maximum_packet_size: PACKET,
-        channel_buffer_size: 1024,
-        keepalive_interval: (!hop.alive_interval.is_zero()).then_some(hop.alive_interval),
-        keepalive_max: hop.alive_count,
-        nodelay: true,
-        ..client::Config::default()
-    });
+    let mut config = client::Config::default();
+    config.preferred = preferred;
+    config.window_size = WINDOW;
+    config.maximum_packet_size = PACKET;
+    config.channel_buffer_size = 1024;
+    config.keepalive_interval = (!hop.alive_interval.is_zero()).then_some(hop.alive_interval);
+    config.keepalive_max = hop.alive_count;
+    config.nodelay = true;
+    let config = Arc::new(config);
+
     let (mut proxy, socket) = match &hop.proxy {
         Some(command) => {
             ProxyProcess::start(host, command).map(|(proxy, stream)| (Some(proxy), stream))?

@@ -58,7 +58,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<ScannerFinding>, String> {
 }
 
 fn attribute(tag: &BytesStart<'_>, name: &str) -> Option<String> {
-    Some(String::from_utf8_lossy(&tag.try_get_attribute(name).ok()??.value).into_owned())
+    Some(tag.try_get_attribute(name).ok()??.value.into_owned())
 }
 
 impl OvalResults {
@@ -72,7 +72,7 @@ impl OvalResults {
             match reader.read_event()? {
                 Event::Start(tag) | Event::Empty(tag) => {
                     // The results come after all elements, and are not part of the last one.
-                    if tag.local_name().as_ref() == b"results" {
+                    if tag.local_name().as_ref() == "results" {
                         id.clear();
                     }
                     id = attribute(&tag, "id").unwrap_or(id);
@@ -81,16 +81,16 @@ impl OvalResults {
                 }
                 Event::Text(words) => {
                     let Some(tag) = last.take() else { continue };
-                    let words = String::from_utf8_lossy(&words).trim().to_owned();
+                    let words = words.trim().to_owned();
                     let element = oval.elements.entry(id.clone()).or_default();
                     match (
                         tag.local_name().as_ref(),
                         attribute(&tag, "operation").as_deref(),
                     ) {
-                        (b"name" | b"value", None | Some("equals")) if !words.is_empty() => {
+                        ("name" | "value", None | Some("equals")) if !words.is_empty() => {
                             element.names.push(words);
                         }
-                        (b"evr", Some("less than")) => element.fixed_version = Some(words),
+                        ("evr", Some("less than")) => element.fixed_version = Some(words),
                         _ => {}
                     }
                 }
@@ -113,11 +113,11 @@ impl OvalResults {
         element
             .refers_to
             .extend(references.iter().filter_map(|name| attribute(tag, name)));
-        element.is_variable_test |= tag.local_name().as_ref() == b"variable_test";
+        element.is_variable_test |= tag.local_name().as_ref() == "variable_test";
         element.has_state |= attribute(tag, "state_ref").is_some();
         element.is_package_test |= matches!(
             tag.local_name().as_ref(),
-            b"dpkginfo_test" | b"rpminfo_test"
+            "dpkginfo_test" | "rpminfo_test"
         );
     }
 

@@ -94,7 +94,7 @@ async fn people_come_in_by_certificate_or_token_and_do_what_they_may() {
         stop,
     ));
 
-    let _set_before = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+    let _set_before = kopsrun_cluster::pki::tls_provider().install_default();
     let own = fs::read(dir.path().join("tls.crt")).expect("its certificate");
     let client = |identity: Option<&str>| {
         let own = Certificate::from_pem(&own).expect("a certificate");

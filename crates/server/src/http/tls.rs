@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
-use tokio_rustls::rustls::{RootCertStore, ServerConfig, crypto::ring};
+use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 use tokio_rustls::server::TlsStream;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
@@ -49,9 +49,10 @@ pub fn config(
         .first()
         .ok_or_else(|| file_error(&certificate, &"the file contains no certificate"))?;
     let sha256 = hex::encode(Sha256::digest(first));
-    let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?;
+    let builder =
+        ServerConfig::builder_with_provider(Arc::new(kopsrun_cluster::pki::tls_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(|error| error.to_string())?;
     let builder = match &tls.client_ca {
         None => builder.with_no_client_auth(),
         Some(file) => {
@@ -61,7 +62,7 @@ pub fn config(
                     .add(authority)
                     .map_err(|error| file_error(file, &error))?;
             }
-            let provider = Arc::new(ring::default_provider());
+            let provider = Arc::new(kopsrun_cluster::pki::tls_provider());
             let verifier =
                 WebPkiClientVerifier::builder_with_provider(Arc::new(authorities), provider)
                     // Others may have a token.
