@@ -23,10 +23,9 @@ async fn main() {
     let mut words = std::env::args().skip(1);
     let file = words.next().expect("usage: bare KEY ADDRESS...");
     let key = Arc::new(load_secret_key(file, None).expect("a key"));
-    let config = Arc::new(Config {
-        nodelay: true,
-        ..Config::default()
-    });
+    let mut config = Config::default();
+    config.nodelay = true;
+    let config = Arc::new(config);
     let hosts = words.map(|address| {
         let key = PrivateKeyWithHashAlg::new(Arc::clone(&key), None);
         let config = Arc::clone(&config);

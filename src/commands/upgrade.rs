@@ -19,9 +19,10 @@ Examples:
   kopsrun upgrade --to v1.33.6 -i inventory.yml --rollback --limit node4  # roll back
 
 The new version is first staged on all machines. Control-plane nodes are
-upgraded one at a time, the etcd leader last. One worker node follows as a
-test, then the others within --max-unavailable and --max-per-zone. Each node is
-drained, upgraded, and uncordoned only when it is Ready and passes its checks.
+upgraded one at a time: kubespray's first node first, the etcd leader last. One
+worker node follows as a test, then the others within --max-unavailable and
+--max-per-zone. Each node is drained, upgraded, and uncordoned only when it is
+Ready and passes its checks.
 
 The run stops at the first failure. To continue, run the same command again or
 use `kopsrun resume`.

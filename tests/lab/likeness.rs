@@ -369,12 +369,15 @@ fn kubespray_never_takes_the_new_machine_for_the_first() {
         );
         let replace = ["replace-node", host, "--yes", "--accept-new-host-key", host];
         if host == "node4" {
-            lab.sh("node5", "systemctl stop ssh");
+            lab.sh("node1", "systemctl stop ssh");
             lab.kopsrun(&replace)
-                .says(5, &["kubespray needs all hosts", "node5"]);
-            lab.sh("node5", "systemctl start ssh");
+                .says(5, &["kubespray runs tasks on node1", "unreachable"]);
+            lab.sh("node1", "systemctl start ssh");
         }
+        // A host that kubespray doesn't need may be unreachable.
+        lab.sh("node5", "systemctl stop ssh");
         lab.kopsrun(&replace).says(0, &["installed by kubespray"]);
+        lab.sh("node5", "systemctl start ssh");
         assert_healthy(&cluster, "kubespray's run");
         assert!(!lab.kopsrun(&["doctor"]).text().contains("drift"));
     }

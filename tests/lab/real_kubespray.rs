@@ -33,10 +33,15 @@ fn nodes_are_replaced_and_the_cluster_is_upgraded_in_parts() {
     run_case!(replace_worker_with_kubespray(&cluster));
     run_case!(replace_first_control_plane_node(&cluster));
 
+    set_checkout(&cluster.0, &new);
+    run(&cluster.0, &find_command("backup create", "--drill"));
+    run(&cluster.0, &find_command("upgrade", "--plan")).is_shown_in(
+        "upgrade-kubespray.md",
+        "kopsrun upgrade --to 1.34 -i inventory/mycluster/inventory.ini --plan",
+    );
+
     cluster.0.run(&["kill", DEAD]);
     falls_silent(&cluster, DEAD);
-    let backup = find_command("backup create", "--drill");
-    run(&cluster.0, &format!("{backup} --limit !{DEAD}"));
     run_case!(plan_with_other_releases(&cluster.0));
 
     set_checkout(&cluster.0, &new);
@@ -149,9 +154,9 @@ fn plan_with_other_releases(lab: &TestLab) {
 }
 
 /// Returns the page's command for a part of the cluster. The dead worker counts as unavailable.
-fn find_part(hosts: &str) -> String {
-    let command = find_command("upgrade", "--limit kube_control_plane");
-    let command = command.replace("kube_control_plane", hosts);
+fn find_part(group: &str) -> String {
+    let command = find_command("upgrade", &format!("--limit {group}"));
+    let command = command.replace("kube_node", &format!("kube_node,!{DEAD}"));
     format!("{command} --max-unavailable 2 --yes")
 }
 
@@ -201,7 +206,7 @@ fn upgrade_etcd_host(cluster: &KubeCluster) {
 }
 
 fn upgrade_workers(cluster: &KubeCluster) {
-    run(&cluster.0, &find_part(&format!("kube_node,!{DEAD}")));
+    run(&cluster.0, &find_part("kube_node"));
 
     assert_eq!(read_version(cluster, "node4"), NEW);
     assert_whole(cluster, "the upgrade of the workers");

@@ -7,7 +7,7 @@ use serde_json::json;
 use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::{ServerConfig, crypto::ring, pki_types::PrivateKeyDer};
+use tokio_rustls::rustls::{ServerConfig, pki_types::PrivateKeyDer};
 
 /// Says to everybody that the cluster is well; gives its URL and the authority.
 async fn serve() -> (String, String) {

@@ -6,6 +6,9 @@
       assert:
         that:
           - not force_etcd_cert_refresh
+          - not etcd_cluster_setup
+          - kube_version == '1.34.3'
+          - hostvars.node5.ansible_default_ipv4.address is defined
           - ansible_play_hosts_all | length == 1
           - inventory_hostname not in [groups.kube_control_plane[0], groups.etcd[0]]
           - hostvars[groups.etcd[0]].ansible_facts.hostname == groups.etcd[0]

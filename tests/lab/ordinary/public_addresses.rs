@@ -185,7 +185,7 @@ fn dead_nodes_are_replaced_without_their_addresses_in_the_inventory() {
     jobs::patch_node(&cluster.0, "node5");
     assert_healthy(&cluster, "two replacements and a patch");
 
-    // Only kubespray can upgrade its cluster, and no test has the real one. So this job is followed until the version is chosen.
+    // Only kubespray can upgrade its cluster, and this test has a stand-in. So this job is followed until the version is chosen.
     let lab = &cluster.0;
     lab.kopsrun(&["upgrade", "--to", "1.35", "--plan"])
         .says(5, &["set `kubespray_dir`"]);
@@ -197,10 +197,6 @@ fn dead_nodes_are_replaced_without_their_addresses_in_the_inventory() {
     lab.kopsrun(&["upgrade", "--to", "1.34.9", "--plan"])
         .says(5, &["no checksums of Kubernetes v1.34.9", "v1.34.5"]);
     lab.kopsrun(&["upgrade", "--to", "1.34", "--plan"])
-        .says(0, &["v1.34.5"])
-        .is_shown_in(
-            "upgrade-kubespray.md",
-            "kopsrun upgrade --to 1.34 -i inventory/mycluster/inventory.ini --plan",
-        );
+        .says(0, &["v1.34.5", "RESTART: containerd on"]);
     assert!(!lab.home().join("mycluster/credentials").exists());
 }

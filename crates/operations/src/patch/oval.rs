@@ -115,10 +115,8 @@ impl OvalResults {
             .extend(references.iter().filter_map(|name| attribute(tag, name)));
         element.is_variable_test |= tag.local_name().as_ref() == "variable_test";
         element.has_state |= attribute(tag, "state_ref").is_some();
-        element.is_package_test |= matches!(
-            tag.local_name().as_ref(),
-            "dpkginfo_test" | "rpminfo_test"
-        );
+        element.is_package_test |=
+            matches!(tag.local_name().as_ref(), "dpkginfo_test" | "rpminfo_test");
     }
 
     fn is_true(&self, id: &str) -> bool {

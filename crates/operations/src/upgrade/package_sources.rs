@@ -302,6 +302,7 @@ mod tests {
             ..ObservedNode::default()
         };
         UpgradeFacts {
+            first_host: None,
             has_old_kubeadm: false,
             nodes: vec![node(server, true), node(worker, false)],
             etcd: None,
