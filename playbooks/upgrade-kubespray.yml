@@ -4,7 +4,7 @@
 #   kubespray    on all hosts at once: gather facts, check the settings, download files and images
 # Then the etcd members one by one, the control-plane nodes one by one, and the worker nodes in waves:
 #   kopsrun      check that the cluster can spare the host; cordon and drain a node
-#   tag link     on a control-plane node: let kubeadm find its etcd client certificate
+#   tag prepare  on a control-plane node: let kubeadm find its etcd client certificate, and put the new kubelet in place
 #   kubespray    upgrade the member or the node
 #   tag restart  restart the services that still run a replaced program
 #   kopsrun      point kube-proxy at the local load balancers again, wait until all is healthy, and uncordon the node

@@ -45,6 +45,8 @@ const MUTUAL: &[(&str, &str)] = &[
     ("doctor", "remove-node"),
     // `replace-node` names `doctor` for a name that is no host, and `doctor` advises it with the name of a host.
     ("doctor", "replace-node"),
+    // `upgrade` names `doctor` for an API server that is not ready, and `doctor` advises it only for a version skew.
+    ("doctor", "upgrade"),
     // One folder has the hints of both: `etcd reclaim` is advised by `etcd disarm`, never by `etcd remove`.
     ("etcd reclaim", "etcd remove"),
     // `recover` names these when etcd has quorum: `etcd remove` for an unhealthy member, `etcd reclaim` after its removal.
@@ -56,6 +58,8 @@ const MUTUAL: &[(&str, &str)] = &[
     ("recover", "replace-node"),
     // The shared steps name `replace-node` only when they run as a part of it.
     ("remove-node", "replace-node"),
+    // `replace-node` names `upgrade` only for --to, and `upgrade` advises it without that option.
+    ("replace-node", "upgrade"),
     // `restore etcd` names `recover` in its plan, and when a run can't be resumed.
     ("recover", "restore etcd"),
 ];

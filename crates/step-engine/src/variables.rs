@@ -235,6 +235,7 @@ define_variables! {
     KUBE_NETWORK_PLUGIN: String = "kube_network_plugin";
     KUBE_OVN_VERSION: String = "kube_ovn_version";
     KUBE_ROUTER_VERSION: String = "kube_router_version";
+    LOCAL_RELEASE_DIR: String = "local_release_dir";
     METALLB_ENABLED: bool = "metallb_enabled";
     METALLB_VERSION: String = "metallb_version";
     METRICS_SERVER_ENABLED: bool = "metrics_server_enabled";

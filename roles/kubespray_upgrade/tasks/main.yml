@@ -10,7 +10,22 @@
     done
   register: kubespray_linked
   changed_when: kubespray_linked.stdout | length > 0
-  tags: link
+  when: kubespray_cert_dir | length > 0
+  tags: prepare
+
+# kubespray would start the new kubelet before kubeadm runs: it would be newer than its API server, and restart that once more.
+# If the binary is in place already, the kubelet is restarted only after kubeadm.
+- name: Install the downloaded kubelet without starting it
+  shell: |
+    {{ kopsrun_copy_whole }}
+    program=$(readlink "/proc/$(systemctl show --property MainPID --value kubelet.service)/exe")
+    for new in {{ kubespray_release_dir | quote }}/kubelet-*{{ kubespray_version | quote }}-*; do
+      [ ! -f "$new" ] || [ ! -f "$program" ] || cmp -s "$new" "$program" || { copy_whole "$new" "$program" 755 && echo "$program"; } || exit
+    done
+  register: kubespray_installed
+  changed_when: kubespray_installed.stdout | length > 0
+  when: kubespray_release_dir | length > 0
+  tags: prepare
 
 # kubespray restarts a service only in the run that has replaced its program, and that run may have been killed.
 - name: Restart services that run a replaced program

@@ -199,8 +199,15 @@ fn binaries_cannot_upgrade_a_control_plane_of_static_pods() {
     let targets = make_targets(NodeProvisioner::Binaries);
     let route = [parse_version("1.34.5")];
 
-    let text = PlantedState::new(&cluster.cx)
-        .refusal(|state| check_requirements::check(&cluster.cx.site, &targets, &route, state));
+    let mut state = PlantedState::new(&cluster.cx);
+    state.plant(
+        &["kubeadm_settings", "kube-proxy", "/mode"],
+        json!("nftables"),
+    );
+    state.plant_failure(&["hosts", "node1", "kubelet_setup"]);
+
+    let text =
+        state.refusal(|state| check_requirements::check(&cluster.cx.site, &targets, &route, state));
     assert_has(
         &text,
         "static pods, and the provisioner `binaries` would upgrade only the kubelet",

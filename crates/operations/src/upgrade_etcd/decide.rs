@@ -78,7 +78,7 @@ pub(crate) fn check_installer_upgrade(
         "kubespray would install etcd {goal}, but {}",
         obstacles.join("; ")
     ))
-    .hint("let kopsrun upgrade etcd in this run; give each release with --etcd-programs DIR, or for static pods with --etcd-image IMAGE")
+    .hint("to upgrade etcd in this run, give each release with --etcd-programs DIR, or for static pods with --etcd-image IMAGE")
     .hint(format!("or keep etcd at 3.{}: set `etcd_version` in the inventory", oldest.minor))
     .into())
 }

@@ -130,7 +130,7 @@ impl KubesprayCheckout {
     }
 
     /// Makes a node of an empty machine. If it has an etcd member, that runs already.
-    pub(crate) async fn join(
+    pub(crate) async fn join_node(
         &self,
         cx: &RunContext,
         version: ReleaseVersion,

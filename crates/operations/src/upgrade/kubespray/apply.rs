@@ -18,6 +18,7 @@ use kopsrun_steps::{daemon_sets, kube_proxy};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 impl KubesprayUpgrade {
     /// Returns those of the upgraded hosts that `is_selected` accepts, by their checkout.
@@ -71,12 +72,17 @@ impl KubesprayUpgrade {
         let cx = &rollout.cx;
         let host = &target.host;
         let node = &self.nodes[host];
-        if let (Some(dir), Some(first)) = (&node.cert_dir, &self.first) {
+        if target.is_control_plane {
+            let text = |value: &Option<String>| json!(value.as_deref().unwrap_or_default());
             let variables = vars([
-                ("kubespray_cert_dir", json!(dir)),
-                ("kubespray_first", json!(first)),
+                ("kubespray_version", json!(self.version.to_string())),
+                ("kubespray_release_dir", text(&node.release_dir)),
+                ("kubespray_cert_dir", text(&node.cert_dir)),
+                ("kubespray_first", text(&self.first)),
             ]);
-            cx.step_file(STEP_FILE).run(host, "link", variables).await?;
+            cx.step_file(STEP_FILE)
+                .run(host, "prepare", variables)
+                .await?;
         }
 
         // An earlier run may have left the wrong server. kubeadm would drop the note of that, and
@@ -109,7 +115,8 @@ impl KubesprayUpgrade {
         kube_proxy::restore_server(cx.kube().await?, server, cx.wait().uninterruptible()).await
     }
 
-    /// Returns one step for each etcd member. No node is drained for it, so no hook runs.
+    /// Returns one step for each etcd member. As in `etcd upgrade`, no node is drained, no hook
+    /// runs, and there is no soak time.
     pub(in crate::upgrade) fn plan_member_steps(
         self: &Arc<Self>,
         cx: &RunContext,
@@ -121,9 +128,10 @@ impl KubesprayUpgrade {
             cx: cx.clone(),
             options: RollingOptions {
                 hooks: HookFiles::default(),
+                soak: Duration::ZERO,
                 ..options.clone()
             },
-            change: Arc::new(MemberChange(Arc::clone(self))),
+            change: Arc::new(KubesprayMemberChange(Arc::clone(self))),
             progress: Arc::default(),
         });
 
@@ -156,9 +164,9 @@ async fn restart_replaced(
 }
 
 /// The upgrade of an etcd member that is a service.
-struct MemberChange(Arc<KubesprayUpgrade>);
+struct KubesprayMemberChange(Arc<KubesprayUpgrade>);
 
-impl NodeChange for MemberChange {
+impl NodeChange for KubesprayMemberChange {
     fn is_applied<'a>(
         &'a self,
         rollout: &'a RollingContext,

@@ -46,6 +46,8 @@ struct KubesprayNode {
     runtime: (String, Option<String>),
     /// The directory of etcd's certificates, on a control-plane node.
     cert_dir: Option<String>,
+    /// The directory of kubespray's downloads, on a control-plane node.
+    release_dir: Option<String>,
     /// True if kubespray also updates the operating system, and may reboot.
     upgrades_system: bool,
 }
@@ -162,13 +164,18 @@ impl KubesprayInput<'_> {
         };
 
         let mut cert_dir = None;
-        if node.is_control_plane && !members::is_static_pod(settings, host)? {
-            cert_dir = settings.get(host, variables::ETCD_CERT_DIR)?;
+        let mut release_dir = None;
+        if node.is_control_plane {
+            release_dir = settings.get(host, variables::LOCAL_RELEASE_DIR)?;
+            if !members::is_static_pod(settings, host)? {
+                cert_dir = settings.get(host, variables::ETCD_CERT_DIR)?;
+            }
         }
         Ok(KubesprayNode {
             checkout: checkout.clone(),
             runtime: (name.to_owned(), settings.get(host, version)?),
             cert_dir,
+            release_dir,
             upgrades_system: settings.is_on(host, variables::SYSTEM_UPGRADE)?,
         })
     }

@@ -138,7 +138,7 @@ impl JoinContext {
                 let playbook = self.choose_kubespray_playbook();
                 let version = self.parse_version()?;
                 kubespray
-                    .join(&self.cx, version, playbook, &new_node.host)
+                    .join_node(&self.cx, version, playbook, &new_node.host)
                     .await?;
             }
         }
