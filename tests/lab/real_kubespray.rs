@@ -134,7 +134,8 @@ fn replace_first_control_plane_node(cluster: &KubeCluster) {
         .assert_healthy("the replacement of the first control-plane node");
 }
 
-/// A release that has the new version must give a plan. Any other must say that it lacks it.
+/// A release that has the new version must give a plan. Any other must load: the lab's inventory
+/// has checksums of its own, so only a variable can lack that version.
 fn plan_with_other_releases(lab: &TestLab) {
     let version = NEW.trim_start_matches('v');
     let command = format!("upgrade --to {version} --limit kube_control_plane --max-unavailable 2");
@@ -143,12 +144,13 @@ fn plan_with_other_releases(lab: &TestLab) {
         set_checkout(lab, &checkout);
         let ran = lab.kopsrun(&split_command(&format!("{command} --plan")));
 
-        eprintln!("{}: exit code {}", checkout.display(), ran.code);
+        eprintln!("with {}:\n{}", checkout.display(), ran.text());
         let search = ["-rqF", "--include=checksums.yml", &format!("{version}:")];
         if finish(Command::new("grep").args(search).arg(&checkout)).code == 0 {
             ran.says(0, &[NEW]);
         } else {
-            assert!(ran.text().contains("has no checksums"), "{ran}");
+            let lacks_version = ran.text().contains("can't be rendered");
+            assert!(ran.code == 0 || lacks_version, "{ran}");
         }
     }
 }
