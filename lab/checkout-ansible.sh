@@ -1,4 +1,4 @@
-# The real Ansible, as a checkout of kubespray asks for it. It stays out of PATH: kopsrun must work without it.
+# The real Ansible, as a checkout of kubespray asks for it. It stays out of PATH: the controller must do without it.
 
 # The newest that the Ansible of kubespray 2.26 to 2.30 supports.
 ANSIBLE_PYTHON=3.12
