@@ -405,7 +405,7 @@ mod tests {
 
     #[test]
     fn certificate_for_another_host_has_its_names_and_key() {
-        let ca_key = KeyPair::generate().expect("a key");
+        let ca_key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let mut ca = CertificateParams::default();
         ca.distinguished_name.push(DnType::CommonName, "etcd-ca");
         ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -457,7 +457,7 @@ mod tests {
 
     #[test]
     fn renewal_changes_only_serial_number_and_validity() {
-        let ca_key = KeyPair::generate().expect("a key");
+        let ca_key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let mut ca = CertificateParams::default();
         ca.distinguished_name.push(DnType::CommonName, "etcd-ca");
         ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
