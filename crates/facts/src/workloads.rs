@@ -165,7 +165,14 @@ impl WorkloadSet {
         ready_nodes: &BTreeSet<&str>,
         since: Option<Timestamp>,
     ) {
-        if has_finished(pod) || is_terminating(pod) {
+        let dead_node = node_of(pod).filter(|name| !ready_nodes.contains(name));
+        // Such a pod gets no successor until it is gone, and on a dead node it never goes.
+        let keeps_its_place = || {
+            dead_node.is_some()
+                && controller(pod)
+                    .is_some_and(|(kind, _)| kind == "DaemonSet" || kind == "StatefulSet")
+        };
+        if has_finished(pod) || is_terminating(pod) && !keeps_its_place() {
             return;
         }
         let is_current = since.is_none_or(|time| has_started_after(pod, time));
@@ -183,7 +190,7 @@ impl WorkloadSet {
         count.is_of_operator |= is_of_operator(pod);
         count.unschedulable += u64::from(is_unschedulable(pod));
         // The pods of a failed node may still be reported as Ready for minutes.
-        match node_of(pod).filter(|name| !ready_nodes.contains(name)) {
+        match dead_node {
             Some(name) => {
                 count.on_dead_nodes += 1;
                 count.reason = Some(format!("the node {name} is not Ready"));
@@ -527,6 +534,20 @@ mod tests {
 
         let tasks = count_instances(2, "Never").find_regressions(&count_instances(3, "Never"));
         assert!(tasks.is_empty());
+    }
+
+    #[test]
+    fn a_pod_that_cannot_end_on_a_dead_node_is_not_awaited() {
+        let mut pod = make_pod("web", "dead", json!({}));
+        pod.metadata.deletion_timestamp =
+            serde_json::from_value(json!("2027-01-01T00:00:00Z")).ok();
+        let desired = [("StatefulSet default/web".to_owned(), 1)].into();
+
+        let now = WorkloadSet::count_pods(&[pod], &desired, &[]);
+
+        assert!(now.list_starting_on_ready_nodes().is_empty());
+        let said = &now.find_short()["StatefulSet default/web"];
+        assert!(said.ends_with("the node dead is not Ready"), "{said}");
     }
 
     #[test]
