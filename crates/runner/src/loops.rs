@@ -129,6 +129,7 @@ impl HostTask {
     }
 
     /// One turn of a loop, of a call that was `done` or is made here; the error is that the task can't begin with this item.
+    #[expect(clippy::result_large_err, reason = "the other variant is larger")]
     async fn run_item(
         &self,
         looping: &TaskLoop,

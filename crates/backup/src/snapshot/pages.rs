@@ -240,6 +240,10 @@ impl<'a> BoltPage<'a> {
             .and_then(|c| begin.checked_add(c.checked_mul(8)?))
             .and_then(|end| self.bytes.get(begin..end))
             .ok_or_else(|| self.report_out_of_bounds())?;
-        Ok(bytes.chunks_exact(8).filter_map(|id| u64_at(id, 0)))
+        Ok(bytes
+            .as_chunks::<8>()
+            .0
+            .iter()
+            .filter_map(|id| u64_at(id, 0)))
     }
 }

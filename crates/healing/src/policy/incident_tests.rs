@@ -254,8 +254,8 @@ fn lesson_6_after_a_storm_it_has_to_be_calm_for_a_while() {
 fn lesson_7_who_reaches_nobody_is_cut_off_himself() {
     let mut fleet = TestFleet::new();
     fleet.sick("worker1");
-    for index in 0..7 {
-        fleet.observations[index].ssh = SshStatus::Closed("no route".to_owned());
+    for observation in &mut fleet.observations[..7] {
+        observation.ssh = SshStatus::Closed("no route".to_owned());
     }
     fleet.blocked("worker1", SafetyGuard::G4, "7 of 13 hosts are unreachable");
 }

@@ -84,7 +84,7 @@ fn limit(list: &mut [u8], mode: u32) {
     const OWNER: u8 = 0x01;
     const LIMIT: u8 = 0x10;
     const OTHERS: u8 = 0x20;
-    for entry in list.get_mut(4..).unwrap_or_default().chunks_exact_mut(8) {
+    for entry in list.get_mut(4..).unwrap_or_default().as_chunks_mut::<8>().0 {
         let shift = match entry[0] {
             OWNER => 6,
             LIMIT => 3,

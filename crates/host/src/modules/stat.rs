@@ -219,8 +219,8 @@ fn add_flags(path: &Path, stat: &mut Map<String, Value>) {
     const EXTENTS: u32 = 0x0008_0000;
     // As with lsattr, what a link leads to isn't asked, and a device might do something when it is opened.
     let plain = fs::symlink_metadata(path).is_ok_and(|meta| meta.is_file() || meta.is_dir());
-    let flags = Some(path)
-        .filter(|_| plain)
+    let flags = plain
+        .then_some(path)
         .and_then(|path| File::open(path).ok())
         .and_then(|file| crate::platform::read_file_flags(&file).ok())
         .unwrap_or_default();

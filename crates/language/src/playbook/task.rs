@@ -600,17 +600,17 @@ impl TaskDraft {
             "args" => self.args = Some(value.clone()),
             "name" => {
                 keyword_values::one_text(value, name)?;
-                self.name = Some(var(value)?).filter(|_| !value.is_null());
+                self.name = (!value.is_null()).then_some(var(value)?);
             }
             "changed_when" => self.changed_when = list(value)?,
             "failed_when" => self.failed_when = list(value)?,
             "until" => self.until = list(value)?,
             "listen" => self.listen = keyword_values::comma_list(value)?,
             "register" => self.register = Some(identifier(value, "register")?),
-            "retries" => self.retries = Some(var(value)?).filter(|_| !value.is_null()),
-            "async" => self.asynchronous = Some(var(value)?).filter(|_| !value.is_null()),
-            "poll" => self.poll = Some(var(value)?).filter(|_| !value.is_null()),
-            "delay" => self.delay = Some(var(value)?).filter(|_| !value.is_null()),
+            "retries" => self.retries = (!value.is_null()).then_some(var(value)?),
+            "async" => self.asynchronous = (!value.is_null()).then_some(var(value)?),
+            "poll" => self.poll = (!value.is_null()).then_some(var(value)?),
+            "delay" => self.delay = (!value.is_null()).then_some(var(value)?),
             "loop_control" => self.control = Some(value.clone()),
             "loop" => self.set_loop(None, key, value)?,
             _ => {}

@@ -478,7 +478,7 @@ impl DnfCommand<'_> {
 
     fn rpm(&self, args: &[&str]) -> Result<ProcessOutput, ModuleFailure> {
         let root = format!("--root={}", self.module.installroot);
-        let root = Some(root).filter(|_| self.module.installroot != "/");
+        let root = (self.module.installroot != "/").then_some(root);
         self.cx.process("rpm").args(root).args(args).system().run()
     }
 

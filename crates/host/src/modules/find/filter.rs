@@ -86,8 +86,8 @@ pub(super) fn measure(
     let unit = units.iter().find(|(letter, _)| lower.ends_with(*letter));
     let number = &lower[..lower.len() - usize::from(unit.is_some())];
     let digits = number.strip_prefix('-').unwrap_or(number);
-    Some(number)
-        .filter(|_| !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit()))
+    (!digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit()))
+        .then_some(number)
         .and_then(|number| number.parse::<i64>().ok())
         .and_then(|number| number.checked_mul(unit.map_or(1, |(_, factor)| *factor)))
         .map(Some)

@@ -123,8 +123,7 @@ fn b64decode(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eval
     };
     let text = if name.starts_with("utf-16") {
         let big = name == "utf-16-be";
-        let units = bytes.chunks_exact(2).map(|pair| {
-            let pair = [pair[0], pair[1]];
+        let units = bytes.as_chunks::<2>().0.iter().map(|&pair| {
             if big {
                 u16::from_be_bytes(pair)
             } else {

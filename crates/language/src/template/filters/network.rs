@@ -247,7 +247,9 @@ fn neighbours(net: NetworkAddress, value: &Value, query: &str) -> EvalResult {
     if query == "peer" {
         let other = match net.host_bits() {
             1 => Some(net.value ^ 1),
-            2 => Some(net.value ^ 3).filter(|_| (1..=2).contains(&(net.value - net.network()))),
+            2 => (1..=2)
+                .contains(&(net.value - net.network()))
+                .then_some(net.value ^ 3),
             _ => None,
         };
         return other
