@@ -188,12 +188,9 @@ fn find_newest(
         return Ok(Some(begun));
     }
 
-    let Some(node) = facts
-        .nodes
-        .iter()
-        .filter(|node| node.chosen)
-        .max_by_key(|node| (node.fit, node.is_control_plane))
-    else {
+    // `--limit` may select only etcd hosts, which are no nodes.
+    let nodes = facts.nodes.iter();
+    let Some(node) = nodes.max_by_key(|node| (node.chosen, node.fit, node.is_control_plane)) else {
         return Ok(None);
     };
 

@@ -3,8 +3,9 @@
 use super::{KubesprayInput, ObservedNode};
 use crate::upgrade_etcd::{check_installer_upgrade, running_version};
 use kopsrun_cluster::ReleaseVersion;
+use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_facts::etcd::host_members::find_member;
-use kopsrun_state::PlanResult;
+use kopsrun_state::{PlanOutcome, PlanResult};
 use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationError, PlanImpact, groups, variables};
@@ -86,6 +87,29 @@ impl KubesprayInput<'_> {
         Ok(checkouts)
     }
 
+    /// Refuses if kubespray would start a second etcd beside the host's own, in another way.
+    fn check_deployment_type(self, host: &str, is_pod: bool) -> PlanResult<()> {
+        // A member that is down is refused if it is to be upgraded.
+        let machine = self.state.host(host).machine().attempt()?.ok();
+        let etcd = machine.and_then(|machine| machine.component(ComponentKind::Etcd));
+        let Some(etcd) = etcd.filter(|etcd| etcd.is_pod() != is_pod) else {
+            return Ok(());
+        };
+        let (planned, right) = if is_pod {
+            ("a static pod", "host")
+        } else {
+            ("a service", "kubeadm")
+        };
+        Err(OperationError::new(format!(
+            "{host}: {} starts etcd, but kubespray would install it as {planned}",
+            etcd.supervisor
+        ))
+        .hint(format!(
+            "set `etcd_deployment_type: {right}` in the inventory"
+        ))
+        .into())
+    }
+
     /// Plans the upgrade of those `selected` members that are older than the checkout's version.
     pub(super) fn plan_members(
         self,
@@ -97,6 +121,7 @@ impl KubesprayInput<'_> {
         };
         let settings = checkout.read_settings(self.to, self.state)?;
         let is_pod = is_static_pod(settings, host)?;
+        self.check_deployment_type(host, is_pod)?;
         // With --etcd-programs or --etcd-image, kopsrun itself brings all members to this version.
         let own_etcd = if self.options.upgrades_etcd() {
             self.facts.etcd

@@ -13,7 +13,7 @@ pub(super) use members::MemberUpgrades;
 
 use super::{ObservedNode, UpgradeFacts, UpgradeOptions, UpgradePlan};
 use kopsrun_cluster::ReleaseVersion;
-use kopsrun_cluster::kube::is_ready;
+use kopsrun_cluster::kube::{is_ready, system_info};
 use kopsrun_state::{ClusterState, PlanChecks, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::{suggest_command, suggest_options};
@@ -48,6 +48,8 @@ struct KubesprayNode {
     cert_dir: Option<String>,
     /// The directory of kubespray's downloads, on a control-plane node.
     release_dir: Option<String>,
+    /// The version of the runtime that the Node reports.
+    running_runtime: Option<ReleaseVersion>,
     /// True if kubespray also updates the operating system, and may reboot.
     upgrades_system: bool,
 }
@@ -163,6 +165,13 @@ impl KubesprayInput<'_> {
             _ => ("containerd", variables::CONTAINERD_VERSION),
         };
 
+        let seen = self.state.find_node(self.site, self.state.nodes()?, host);
+        let info = seen.and_then(|node| system_info(node).use_to_refuse_or_wait());
+        let running = info.and_then(|info| info.container_runtime_version.split_once("://"));
+        if let Some((other, _)) = running.filter(|(own, _)| *own != name) {
+            return Err(refuse_other_runtime(host, other, name).into());
+        }
+
         let mut cert_dir = None;
         let mut release_dir = None;
         if node.is_control_plane {
@@ -174,6 +183,7 @@ impl KubesprayInput<'_> {
         Ok(KubesprayNode {
             checkout: checkout.clone(),
             runtime: (name.to_owned(), settings.get(host, version)?),
+            running_runtime: running.and_then(|(_, version)| ReleaseVersion::parse(version)),
             cert_dir,
             release_dir,
             upgrades_system: settings.is_on(host, variables::SYSTEM_UPGRADE)?,
@@ -246,6 +256,13 @@ impl KubesprayInput<'_> {
             _ => Ok(()),
         }
     }
+}
+
+fn refuse_other_runtime(host: &str, running: &str, wanted: &str) -> OperationError {
+    OperationError::new(format!(
+        "{host} runs {running}, which kubespray would remove to install {wanted}"
+    ))
+    .hint("set `container_manager` in the inventory to the runtime that the node has")
 }
 
 fn refuse_stop(host: &str, version: ReleaseVersion) -> OperationError {

@@ -2,7 +2,6 @@
 
 use super::{KubesprayInput, KubesprayUpgrade};
 use kopsrun_cluster::ReleaseVersion;
-use kopsrun_cluster::kube::system_info;
 use kopsrun_state::PlanResult;
 use kopsrun_step_engine::variables::{self, Variable};
 use kopsrun_step_engine::wording::list_some;
@@ -51,7 +50,7 @@ const ADD_ONS: [(&str, Variable<bool>, Variable<String>); 5] = [
 impl KubesprayInput<'_> {
     pub(super) fn describe_upgrade(self, upgrade: &KubesprayUpgrade) -> PlanResult<Vec<String>> {
         let mut notes = upgrade.members.notes.clone();
-        notes.extend(self.describe_runtimes(upgrade)?);
+        notes.extend(describe_runtimes(upgrade));
 
         let mut rebooted = Vec::new();
         for (host, node) in upgrade
@@ -94,39 +93,34 @@ impl KubesprayInput<'_> {
         }
         Ok(notes)
     }
+}
 
-    /// Returns one note for each change of a container runtime's version, and for each that stays.
-    fn describe_runtimes(self, upgrade: &KubesprayUpgrade) -> PlanResult<Vec<String>> {
-        let all = self.state.nodes()?;
-        let mut changes: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (host, planned) in &upgrade.nodes {
-            let node = self.state.find_node(self.site, all, host);
-            let info = node.and_then(|node| system_info(node).use_for_display());
-            let reported = info.and_then(|info| info.container_runtime_version.split_once("://"));
-            let running = reported.and_then(|(_, version)| ReleaseVersion::parse(version));
-            changes
-                .entry((&planned.runtime, running))
-                .or_default()
-                .push(host);
-        }
-
-        let notes = changes
-            .into_iter()
-            .map(|(((name, wanted), running), hosts)| {
-                let hosts = list_some(hosts);
-                let wanted = wanted.as_deref().unwrap_or("the checkout's version");
-                PlanImpact::Restart.describe(match running {
-                    Some(running) if Some(running) == ReleaseVersion::parse(wanted) => {
-                        format!("{name} on {hosts}, if its settings change; it stays at {running}")
-                    }
-                    Some(running) => {
-                        format!("{name} on {hosts}, which goes from {running} to {wanted}")
-                    }
-                    None => format!("{name} on {hosts}, which gets {wanted}"),
-                })
-            });
-        Ok(notes.collect())
+/// Returns one note for each change of a container runtime's version, and for each that stays.
+fn describe_runtimes(upgrade: &KubesprayUpgrade) -> impl Iterator<Item = String> {
+    let mut changes: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (host, node) in &upgrade.nodes {
+        let change = (&node.runtime, node.running_runtime);
+        changes.entry(change).or_default().push(host);
     }
+
+    changes
+        .into_iter()
+        .map(|(((name, wanted), running), hosts)| {
+            let hosts = list_some(hosts);
+            let wanted = wanted.as_deref().unwrap_or("the checkout's version");
+            PlanImpact::Restart.describe(match (running, ReleaseVersion::parse(wanted)) {
+                (Some(running), Some(new)) if new == running => {
+                    format!("{name} on {hosts}, if its settings change; it stays at {running}")
+                }
+                (Some(running), Some(new)) if new < running => {
+                    format!("{name} on {hosts}, which is DOWNGRADED from {running} to {wanted}")
+                }
+                (Some(running), _) => {
+                    format!("{name} on {hosts}, which goes from {running} to {wanted}")
+                }
+                (None, _) => format!("{name} on {hosts}, which gets {wanted}"),
+            })
+        })
 }
 
 /// Lists the add-ons that kubespray applies with the first control-plane host, with their versions.

@@ -60,6 +60,9 @@ fn make_case(variables: &str, selected: &str) -> UpgradeCase {
     };
     case.plant_nodes("");
     case.plant_etcd("+++");
+    for host in ["node1", "node3"] {
+        case.state.plant_failure(&["hosts", host, "machine"]);
+    }
     case.state
         .plant_json(&["hosts", "node2", "connection"], json!(null));
     case.state
@@ -227,6 +230,22 @@ fn what_kubespray_would_find_after_the_drain_is_refused() {
     case.state.plant_failure(&["hosts", "node2", "connection"]);
     case.assert_refused(
         "runs tasks on node2, the first host of kube_control_plane, which is unreachable",
+    );
+}
+
+#[test]
+fn an_inventory_that_contradicts_the_hosts_is_refused() {
+    make_case("container_manager=crio", ALL)
+        .assert_refused("node1 runs containerd, which kubespray would remove to install cri-o");
+
+    let recording = include_str!("../../../../../tests/vectors/states/kubespray-healthy.json");
+    let recording: serde_json::Value = serde_json::from_str(recording).expect("JSON");
+    let machine = &recording["cluster"]["state"]["hosts"]["node1"]["machine"]["read"];
+    let mut case = make_case("etcd_deployment_type=kubeadm", ALL);
+    case.state
+        .plant_json(&["hosts", "node1", "machine"], machine.clone());
+    case.assert_refused(
+        "the unit etcd.service starts etcd, but kubespray would install it as a static pod",
     );
 }
 
