@@ -113,6 +113,21 @@ impl OperatorHint {
         Self::from_clauses(clauses)
     }
 
+    /// Adds an option to each suggested command that begins with `kopsrun` and `words`.
+    pub fn add_option(&self, words: &[&str], option: &str, value: &str) -> Self {
+        let mut clauses = self.clauses.clone();
+        for clause in &mut clauses {
+            if clause
+                .argv
+                .get(1..=words.len())
+                .is_some_and(|own| own == words)
+            {
+                clause.argv.extend([option, value].map(str::to_owned));
+            }
+        }
+        Self::from_clauses(clauses)
+    }
+
     /// Returns true if the hint ends with `kopsrun` and exactly the words of `line`.
     pub fn ends_with_command(&self, line: &str) -> bool {
         let last = self.clauses.last().and_then(|last| last.argv.split_first());

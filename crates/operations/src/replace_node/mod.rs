@@ -16,7 +16,7 @@ use crate::Operation;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_facts::node;
 use kopsrun_journal::{RunEnd, RunState};
-use kopsrun_state::{ClusterState, PlanResult, PlanStop, StateReader};
+use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, PlanStop, StateReader};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::groups::{self, is_member};
 use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
@@ -182,7 +182,8 @@ impl Operation for ReplaceOptions {
     }
 
     fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
-        let mut facts = self.decide_hosts(cx, state);
+        let decided = self.decide_hosts(cx, state);
+        let mut facts = decided.map_refusals(|refusal| self.keep_version_in_hints(refusal));
         if let Err(PlanStop::Refused(refusals)) = &mut facts
             && let Some(last) = refusals.last_mut()
         {

@@ -31,6 +31,16 @@ impl ReplaceOptions {
         Ok(Some(WantedVersion::Required(version)))
     }
 
+    /// Adds `--to` to each hint that suggests this replacement in another way.
+    pub(super) fn keep_version_in_hints(&self, mut refusal: OperationError) -> OperationError {
+        if let Some(to) = &self.to {
+            for hint in &mut refusal.hints {
+                *hint = hint.add_option(&["replace-node", &self.node], "--to", to);
+            }
+        }
+        refusal
+    }
+
     /// Returns the other control-plane hosts with the versions of their API servers. A kubelet
     /// stands in for an API server that is not asked or doesn't answer: it is never newer.
     fn list_server_versions(
@@ -118,6 +128,27 @@ mod tests {
         let version = complete_version(to, &servers).map_err(|why| why.message)?;
         check_skew(version, &servers).map_err(|why| why.message)?;
         Ok(version.to_string())
+    }
+
+    #[test]
+    fn a_hint_for_the_same_node_keeps_the_version() {
+        let options = ReplaceOptions {
+            node: "node5".to_owned(),
+            to: Some("1.34".to_owned()),
+            ..ReplaceOptions::default()
+        };
+        let suggest = |node| suggest_command("run", "kopsrun replace-node").value(node);
+        let refusal = OperationError::new("no")
+            .hint(suggest("node5").words("--in-place"))
+            .hint(suggest("node1"));
+
+        let hints = options.keep_version_in_hints(refusal).hints;
+
+        assert_eq!(
+            hints[0],
+            "run: kopsrun replace-node node5 --in-place --to 1.34"
+        );
+        assert_eq!(hints[1], "run: kopsrun replace-node node1");
     }
 
     #[test]
