@@ -25,7 +25,7 @@ TASK_KEYWORDS = frozenset(
     block changed_when check_mode collections connection debugger delay delegate_facts delegate_to diff
     environment failed_when ignore_errors ignore_unreachable listen local_action loop loop_control
     module_defaults name no_log notify poll port register remote_user rescue retries run_once tags
-    throttle timeout until vars when""".split()
+    throttle timeout until vars when""".split()  # noqa: SIM905
 )
 TASK_LISTS = ("pre_tasks", "tasks", "post_tasks", "handlers", "block", "rescue", "always")
 CONDITIONS = frozenset({"when", "changed_when", "failed_when", "until", "that"})
