@@ -190,6 +190,9 @@ impl PlayBatch {
             };
             if !wanted.is_empty() {
                 self.handle(&handler, &wanted, section).await?;
+                if let Some(follow_up) = &self.run.request.after_handler {
+                    follow_up(self.handler_name(&handler).unwrap_or_default()).await;
+                }
             }
         }
     }

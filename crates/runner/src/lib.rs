@@ -74,8 +74,8 @@ pub use play_variables::PlayVariables;
 pub use prepare::check;
 pub use program_actions::{ActionCall, ProgramActions};
 pub use request::{
-    BecomeSettings, FactSettings, GatheringPolicy, OptionalEvents, PlayError, PlaySource,
-    PlaybookRequest, PlaybookSummary, PromptAnswerer, RetryFiles,
+    BecomeSettings, FactSettings, GatheringPolicy, HandlerFollowUp, OptionalEvents, PlayError,
+    PlaySource, PlaybookRequest, PlaybookSummary, PromptAnswerer, RetryFiles,
 };
 pub use shards::{ShardCoordinator, ShardOptions};
 pub use ssh_transport::SshTransport;

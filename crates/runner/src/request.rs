@@ -4,6 +4,7 @@ use super::profile::RunProfile;
 use super::program_actions::ProgramActions;
 use super::shadow::ShadowReplay;
 use super::shards::ShardOptions;
+use futures::future::BoxFuture;
 use indexmap::IndexMap;
 use kopsrun_journal::HostRecap;
 use kopsrun_language::inventory::Inventory;
@@ -94,6 +95,8 @@ pub struct PlaybookRequest {
     pub actions: Option<Arc<dyn ProgramActions>>,
     /// `--step`: who decides before every task whether it is run.
     pub step: Option<Arc<dyn PromptAnswerer>>,
+    /// Called with the name of each handler that has run. The play goes on when it has ended.
+    pub after_handler: Option<HandlerFollowUp>,
     /// The person who answers when `pause` asks; none: nobody is there.
     pub asker: Option<Arc<dyn PromptAnswerer>>,
     /// Collects where the time goes.
@@ -105,6 +108,8 @@ pub struct PlaybookRequest {
     /// Cancelled by Ctrl-C: running tasks are cancelled on their hosts, the rest is not started.
     pub cancel: CancellationToken,
 }
+
+pub type HandlerFollowUp = Arc<dyn Fn(String) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// A person at a terminal. Called on a blocking thread.
 pub trait PromptAnswerer: Send + Sync {
@@ -305,6 +310,7 @@ impl PlaybookRequest {
             working_directory: PathBuf::from("."),
             actions: None,
             step: None,
+            after_handler: None,
             asker: None,
             profile: None,
             shadow: None,

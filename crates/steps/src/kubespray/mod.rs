@@ -1,5 +1,6 @@
 //! Runs the operator's unmodified checkout of kubespray (`kubespray_dir`) with kopsrun's engine.
 
+mod api_restart;
 mod facts;
 mod plays;
 mod settings;

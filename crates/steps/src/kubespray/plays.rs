@@ -1,7 +1,9 @@
 //! The runs of kubespray's playbooks, each with the tags and variables that confine it to one job.
 
+use super::api_restart::follow_kubelet_restarts;
 use super::{FACTS, KubesprayCheckout, KubesprayPlaybook, UPGRADE};
 use kopsrun_cluster::ReleaseVersion;
+use kopsrun_runner::HandlerFollowUp;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::tagged_playbook::{self, play_installer, vars};
 use kopsrun_step_engine::{OperationError, RunContext};
@@ -17,11 +19,13 @@ struct KubesprayRun<'a> {
     tags: &'a [&'a str],
     skip_tags: &'a [&'a str],
     variables: Vec<(&'a str, Json)>,
+    after_handler: Option<HandlerFollowUp>,
 }
 
 /// The upgrade of one drained node.
 pub struct NodeUpgrade<'a> {
     pub host: &'a str,
+    pub is_control_plane: bool,
     /// The host that runs `kubeadm upgrade apply`, or `None` to leave that choice to kubespray.
     pub first: Option<&'a str>,
     /// True if the staged files may be gone, so that kubespray must look for them again.
@@ -52,6 +56,7 @@ impl KubesprayCheckout {
         request.tags = to_list(run.tags);
         request.skip_tags = to_list(run.skip_tags);
         request.extra_vars.extend(vars(run.variables));
+        request.after_handler = run.after_handler;
         play_installer(cx, &request, run.hosts, "kubespray").await
     }
 
@@ -124,6 +129,9 @@ impl KubesprayCheckout {
             playbook: UPGRADE,
             hosts: node.host,
             variables,
+            after_handler: node
+                .is_control_plane
+                .then(|| follow_kubelet_restarts(cx, node.host)),
             ..KubesprayRun::default()
         };
         self.play(cx, version, run).await
