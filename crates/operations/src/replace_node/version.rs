@@ -82,7 +82,8 @@ fn complete_version(
         OperationError::new(format!(
             "no API server runs {to}, so its patch release is unknown"
         ))
-        .hint("upgrade the control plane first, or give --to a whole version such as 1.34.3")
+        .hint("for a newer version, upgrade the control plane first")
+        .hint("for an older one, give --to all three of its numbers")
     })
 }
 
