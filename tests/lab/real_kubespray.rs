@@ -19,6 +19,7 @@ const PAGE_INVENTORY: &str = " -i inventory/mycluster/inventory.ini";
 const FIRST: &str = CONTROL_PLANES[0];
 /// This worker is dead during the whole upgrade.
 const DEAD: &str = "node5";
+const UNFINISHED: &str = "kopsrun.io/kubespray-unfinished";
 
 #[test]
 #[ignore = "by hand: make kubespray"]
@@ -107,6 +108,13 @@ fn read_version(cluster: &KubeCluster, node: &str) -> String {
     cluster.kubectl(&["get", "node", node, "-o", path])
 }
 
+fn is_unfinished(cluster: &KubeCluster, node: &str) -> bool {
+    let path = "jsonpath={.metadata.annotations}";
+    cluster
+        .kubectl(&["get", "node", node, "-o", path])
+        .contains(UNFINISHED)
+}
+
 /// Returns the version of the etcd that runs on this host.
 fn read_etcd_version(lab: &TestLab, host: &str) -> String {
     let status = lab.etcdctl(host, &["endpoint", "status", "-w", "json"]);
@@ -185,6 +193,7 @@ fn upgrade_control_plane(cluster: &KubeCluster) {
     eprintln!("$ kopsrun {command}\n{said}");
     assert!(!has_ended, "it ended before it was killed");
     assert_eq!(read_version(cluster, FIRST), NEW, "{FIRST} must go first");
+    assert!(!is_unfinished(cluster, FIRST) && is_unfinished(cluster, CONTROL_PLANES[1]));
 
     run(lab, &command);
 
@@ -209,8 +218,13 @@ fn upgrade_etcd_host(cluster: &KubeCluster) {
 
 fn upgrade_workers(cluster: &KubeCluster) {
     run(&cluster.0, &find_part("kube_node"));
-
     assert_eq!(read_version(cluster, "node4"), NEW);
+
+    // This is what a failed playbook leaves, once the operator has taken the cordon off.
+    cluster.kubectl(&["annotate", "node", "node4", &format!("{UNFINISHED}=true")]);
+    run(&cluster.0, &find_part("kube_node"));
+
+    assert!(!is_unfinished(cluster, "node4"));
     assert_whole(cluster, "the upgrade of the workers");
 }
 

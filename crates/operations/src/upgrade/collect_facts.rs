@@ -1,11 +1,11 @@
 //! Describes the cluster as an upgrade sees it: versions, zones, the etcd leader, and the installer
 //! of each selected node. No I/O.
 
-use super::UpgradeOptions;
 use super::kubernetes_change::UpgradeTarget;
 use super::plan::{ObservedNode, UpgradeFacts, UpgradePlan};
 use super::provisioner::choose_provisioner;
 use super::version_skew::KUBEADM_FOLLOWS_POLICY;
+use super::{UpgradeOptions, kubespray};
 use kopsrun_cluster::kube::{Node, is_ready};
 use kopsrun_cluster::{ClusterView, ReleaseVersion};
 use kopsrun_facts::etcd::host_members::find_member_host;
@@ -13,6 +13,7 @@ use kopsrun_facts::{concurrent_maintenance, node};
 use kopsrun_state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::{OperationError, groups};
+use kopsrun_steps::kubespray::KubesprayCheckout;
 use kopsrun_steps::provisioner::NodeProvisioner;
 use kopsrun_steps::rolling::{RollingOptions, RollingTarget};
 use kopsrun_steps::{maintenance_cordon, readiness};
@@ -97,13 +98,16 @@ fn describe_nodes(
             .get(node::name(node))
             .cloned()
             .unwrap_or_default();
+        let is_half_done = kubespray::is_unfinished(node)
+            && !host.is_empty()
+            && KubesprayCheckout::find(site, &host, state)?.is_some();
         let mut seen = ObservedNode {
             name: node::name(node).to_owned(),
             kubelet: node::parse_kubelet_version(node)?,
             zone: node::zone(node),
             serves: node::takes_pods(node),
             chosen: selected.contains(&host),
-            fit: is_ready(node) && !maintenance_cordon::is_held(node),
+            fit: is_ready(node) && !maintenance_cordon::is_held(node) && !is_half_done,
             is_control_plane: control_plane_hosts.contains(&host),
             host,
             ..ObservedNode::default()

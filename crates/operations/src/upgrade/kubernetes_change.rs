@@ -336,6 +336,9 @@ impl NodeChange for KubernetesChange {
         target: &'a RollingTarget,
     ) -> ChangeResult<'a, bool> {
         Box::pin(async {
+            if self.kubespray.must_repeat(&rollout.cx, target).await? {
+                return Ok(false);
+            }
             if !target.is_control_plane {
                 return Ok(true);
             }

@@ -28,7 +28,7 @@ pub struct ObservedNode {
     pub leads: bool,
     /// True if the operator selected the node.
     pub chosen: bool,
-    /// True if the node is Ready, no run has cordoned it, and its API server, if any, answers.
+    /// True if the node is Ready, no run has left it half-way, and its API server, if any, answers.
     pub fit: bool,
 }
 

@@ -1,7 +1,7 @@
 //! Runs kubespray for one host, and leaves the cluster whole afterwards: the operator may pause
 //! there for days.
 
-use super::{KubesprayUpgrade, STEP_FILE};
+use super::{KubesprayUpgrade, STEP_FILE, unfinished};
 use crate::upgrade::COMMAND;
 use crate::upgrade_etcd::running_version;
 use kopsrun_cluster::machine::ComponentKind;
@@ -72,6 +72,7 @@ impl KubesprayUpgrade {
         let cx = &rollout.cx;
         let host = &target.host;
         let node = &self.nodes[host];
+        unfinished::mark(cx.kube().await?, &target.name).await?;
         if target.is_control_plane {
             let text = |value: &Option<String>| json!(value.as_deref().unwrap_or_default());
             let variables = vars([
@@ -90,6 +91,7 @@ impl KubesprayUpgrade {
         self.restore_proxy_server(cx).await?;
         let upgrade = NodeUpgrade {
             host,
+            is_control_plane: target.is_control_plane,
             first: self.first.as_deref(),
             // The files are in /tmp, and the hook may reboot.
             repeats_downloads: node.upgrades_system || rollout.options.hooks.before.is_some(),
@@ -104,7 +106,21 @@ impl KubesprayUpgrade {
             let limit = rollout.options.ready_timeout.0;
             daemon_sets::wait_for_rollouts(kube, limit, cx.wait().uninterruptible()).await?;
         }
-        daemon_sets::renew_pods(kube, &target.name).await
+        daemon_sets::renew_pods(kube, &target.name).await?;
+        unfinished::unmark(kube, &target.name).await
+    }
+
+    /// Returns true if kubespray upgrades this node, and an earlier run of it has not ended well.
+    pub(in crate::upgrade) async fn must_repeat(
+        &self,
+        cx: &RunContext,
+        target: &RollingTarget,
+    ) -> Result<bool, OperationError> {
+        if !self.nodes.contains_key(&target.host) {
+            return Ok(false);
+        }
+        let node = cx.kube().await?.node(&target.name).await?;
+        Ok(node.as_ref().is_some_and(unfinished::is_unfinished))
     }
 
     /// Undoes that kubeadm points the kube-proxy pods of all nodes at one control-plane node.

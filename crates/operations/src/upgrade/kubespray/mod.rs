@@ -8,8 +8,10 @@ mod members;
 mod notes;
 #[cfg(test)]
 mod tests;
+mod unfinished;
 
 pub(super) use members::MemberUpgrades;
+pub(super) use unfinished::is_unfinished;
 
 use super::{ObservedNode, UpgradeFacts, UpgradeOptions, UpgradePlan};
 use kopsrun_cluster::ReleaseVersion;
