@@ -18,6 +18,8 @@ etcd() {
   for host in $members; do install_member "$host" "$version" "$members"; done
   for host in $(hosts); do install_kubernetes_certificates "$host" "$members"; done
   start_members "$members"
+  # kubespray writes the file again when the cluster is healthy.
+  for host in $members; do sed -i 's/_STATE=new/_STATE=existing/' "$(host_dir "$host")/root/etc/etcd.env"; done
   echo "etcd $("$STORE/etcd/$version/etcd" --version | sed -n 's/^etcd Version: //p') on $members, ready after $((SECONDS - began)) s"
 }
 

@@ -186,7 +186,7 @@ TEXT
 # kubectl as administrator, by the API server of the first control plane that is on.
 kubectl() {
   local plane own=
-  # There, every admin.conf names the first control plane, which may be off.
+  # There, every admin.conf names 127.0.0.1, or the first control plane, which may be off.
   [[ ! -e $STATE/kubespray && ! -e $STATE/packages && ! -e $STATE/checkout ]] || own=yes
   for plane in $(cat "$STATE/etcd") $(ls "$STATE/hosts"); do
     ! running "$plane" || [ ! -e "$(host_dir "$plane")/root$CONF/admin.conf" ] ||

@@ -21,7 +21,10 @@ kubespray() {
   (kubectl -n kube-system get configmap kube-proxy -o yaml) | sed 's|server: https:.*|server: https://127.0.0.1:6443|' |
     (kubectl replace --validate=false -f - >/dev/null) || die "kube-proxy can't be sent to localhost"
   for host; do [ "$host" = "$first" ] || kubespray_join "$host" "$first" "$token" "$key"; done
-  for host in $planes; do put "$host" /root/.kube/config 600 <"$(host_dir "$host")/root$CONF/admin.conf"; done
+  for host in $planes; do
+    kubespray_use_server "$host" 127.0.0.1 admin controller-manager kubelet scheduler
+    put "$host" /root/.kube/config 600 <"$(host_dir "$host")/root$CONF/admin.conf"
+  done
   # shellcheck disable=SC2086
   names $planes
   local_dns_manifest | (kubectl apply --validate=false -f - >/dev/null) || die "node-local DNS can't be started"
@@ -63,7 +66,14 @@ kubespray_join() { # host, first host, token, key of the certificates
   ! is_member "$1" || file="$CONF/kubeadm-controlplane.yaml"
   kubespray_joining "$@" | put "$1" "$file" 640
   run_kubeadm "$1" join --config="$file" --ignore-preflight-errors="$(ignored_preflight)"
-  ! is_member "$1" || return 0
-  sed -i 's|server: .*|server: https://localhost:6443|' "$(host_dir "$1")/root$CONF/kubelet.conf"
+  is_member "$1" || kubespray_use_server "$1" localhost kubelet
+}
+
+# kubespray keeps a copy of each kubeconfig that it edits, under a name with a process ID and the time.
+kubespray_use_server() { # host, address, names of kubeconfigs
+  local name
+  for name in "${@:3}"; do
+    sed -i".$$.$(date +%F@%T)~" "s|server: .*|server: https://$2:6443|" "$(host_dir "$1")/root$CONF/$name.conf"
+  done
   inside "$1" systemctl restart kubelet
 }
