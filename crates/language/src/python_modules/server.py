@@ -16,6 +16,7 @@ import subprocess
 import sys
 import threading
 import time
+import traceback
 
 REQUESTS = os.fdopen(os.dup(0), "rb")
 ANSWERS = os.fdopen(os.dup(1), "wb")
@@ -42,10 +43,15 @@ def restore_integer(entries):
     return entries
 
 
+def is_importing() -> bool:
+    return any(frame.f_code.co_filename.startswith("<frozen importlib") for frame, _ in traceback.walk_stack(sys._getframe()))
+
+
 @contextlib.contextmanager
 def waiting():
     """Lets other calls run meanwhile. A thread that a plugin has started has no turn to give away."""
-    has_turn = getattr(THREAD, "has_turn", False)
+    # An import keeps its turn: the next call would wait for the same module, and never give the turn back.
+    has_turn = getattr(THREAD, "has_turn", False) and not is_importing()
     if has_turn:
         THREAD.has_turn = False
         RUNNING.release()
