@@ -16,6 +16,9 @@ fn note(name: &str) {
         std::fs::write("edited", "").unwrap();
     }
     if std::fs::exists(format!("notes/{name}-kills")).unwrap() {
+        // The other tests have ended, but their results may not have reached the log yet.
+        let wait = "until [ $(cat target/test-results/*.log | grep -c 'PASS.* sample ') = 2 ]; do sleep 0.05; done";
+        std::process::Command::new("timeout").args(["60", "sh", "-c", wait]).status().unwrap();
         std::process::Command::new("kill").args(["-KILL", "--", &format!("-{}", std::fs::read_to_string("notes/group").unwrap())]).status().unwrap();
     }
 }
