@@ -124,7 +124,7 @@ impl KubeClient {
         self.patch_node(&format!("label {node}"), node, patch).await
     }
 
-    /// Sets an annotation that no other program changes. Use [`Self::annotate`] for one that has
+    /// Sets or removes an annotation that no other program changes. Use [`Self::annotate`] for one that has
     /// several writers.
     ///
     /// # Errors
@@ -133,7 +133,7 @@ impl KubeClient {
         &self,
         node: &str,
         key: &str,
-        value: &str,
+        value: Option<&str>,
     ) -> Result<(), KubeError> {
         let patch = json!({ "metadata": { "annotations": { key: value } } });
         let what = format!("annotate {node}");

@@ -1,7 +1,7 @@
 //! Marks a node while kubespray upgrades it. The node has its new version long before kubespray has
 //! applied the add-ons, and an operator may take the cordon off.
 
-use kopsrun_cluster::kube::{KubeClient, Node, WriteResult, annotations};
+use kopsrun_cluster::kube::{KubeClient, Node, annotations};
 use kopsrun_step_engine::OperationError;
 
 const ANNOTATION: &str = "kopsrun.io/kubespray-unfinished";
@@ -13,14 +13,9 @@ pub(in crate::upgrade) fn is_unfinished(node: &Node) -> bool {
 }
 
 pub(super) async fn mark(kube: &KubeClient, node: &str) -> Result<(), OperationError> {
-    Ok(kube.set_annotation(node, ANNOTATION, "true").await?)
+    Ok(kube.set_annotation(node, ANNOTATION, Some("true")).await?)
 }
 
-pub(super) async fn unmark(kube: &KubeClient, name: &str) -> Result<(), OperationError> {
-    while let Some(node) = kube.node(name).await? {
-        if let WriteResult::Done(_) = kube.annotate(&node, ANNOTATION, None).await? {
-            break;
-        }
-    }
-    Ok(())
+pub(super) async fn unmark(kube: &KubeClient, node: &str) -> Result<(), OperationError> {
+    Ok(kube.set_annotation(node, ANNOTATION, None).await?)
 }

@@ -102,12 +102,13 @@ impl JoinContext {
 
         let kube = self.cx.kube().await?;
         for (key, value) in &self.annotations {
-            kube.set_annotation(name, key, value).await?;
+            kube.set_annotation(name, key, Some(value)).await?;
         }
         new_node.marks.put_on(kube, name).await?;
         // Without this annotation kubeadm doesn't upgrade the node, however it was set up.
         if let Some(socket) = &self.socket {
-            kube.set_annotation(name, SOCKET_ANNOTATION, socket).await?;
+            kube.set_annotation(name, SOCKET_ANNOTATION, Some(socket))
+                .await?;
         }
         Ok(())
     }
