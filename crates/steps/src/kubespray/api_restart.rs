@@ -5,10 +5,10 @@
 
 use kopsrun_facts::node::api;
 use kopsrun_runner::HandlerFollowUp;
-use kopsrun_step_engine::RunContext;
+use kopsrun_step_engine::{RunContext, WaitControl};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 /// An API server that stays ready for this long after the kubelet's start is not being replaced.
 const STOP_LIMIT: Duration = Duration::from_secs(12);
@@ -18,26 +18,27 @@ const PAUSE: Duration = Duration::from_millis(250);
 
 /// Returns the wait that follows each of kubespray's handlers that restart the kubelet of `host`.
 pub(super) fn follow_kubelet_restarts(cx: &RunContext, host: &str) -> HandlerFollowUp {
-    let context = Arc::new((cx.site.clone(), host.to_owned()));
+    let context = Arc::new((cx.clone(), host.to_owned()));
     Arc::new(move |handler| {
         let context = Arc::clone(&context);
         Box::pin(async move {
-            let (site, host) = &*context;
+            let (cx, host) = &*context;
             if handler.ends_with(" kubelet") {
-                let is_ready = || async move { api::readiness(site, host).await.is_ok() };
-                wait_out_restart(is_ready).await;
+                let is_ready = || async move { api::readiness(&cx.site, host).await.is_ok() };
+                wait_out_restart(cx.wait().uninterruptible(), is_ready).await;
             }
         })
     })
 }
 
-async fn wait_out_restart<F: Future<Output = bool>>(is_ready: impl Fn() -> F) {
+async fn wait_out_restart<F: Future<Output = bool>>(
+    wait: WaitControl<'_>,
+    is_ready: impl Fn() -> F,
+) {
+    let mut wait = wait.begin("the API server of the restarted kubelet");
     for (limit, is_wanted) in [(STOP_LIMIT, false), (START_LIMIT, true)] {
-        let poll = async {
-            while is_ready().await != is_wanted {
-                sleep(PAUSE).await;
-            }
-        };
+        let poll =
+            async { while is_ready().await != is_wanted && wait.pause(PAUSE, "").await.is_ok() {} };
         if timeout(limit, poll).await.is_err() {
             break;
         }
@@ -55,7 +56,7 @@ mod tests {
             let began = Instant::now();
             let is_ready = || std::future::ready(!down.contains(&began.elapsed().as_secs()));
 
-            wait_out_restart(is_ready).await;
+            wait_out_restart(WaitControl::SILENT, is_ready).await;
 
             assert_eq!(began.elapsed().as_secs(), expected);
         }
