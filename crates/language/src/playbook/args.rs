@@ -116,6 +116,17 @@ impl LoadContext<'_> {
         Some((spec, Arc::from(name), args))
     }
 
+    /// Reads the arguments of a module whose parameters are unknown.
+    fn read_unchecked(
+        &mut self,
+        spec: &'static ModuleSpec,
+        value: &YamlNode,
+        draft: &TaskDraft,
+    ) -> Option<TaskArgs> {
+        let read = arguments(spec, value, draft.args.as_ref(), &mut HashMap::new());
+        self.ok(read)
+    }
+
     /// A task whose module is looked for when it runs.
     fn defer_module(
         &mut self,
@@ -123,13 +134,7 @@ impl LoadContext<'_> {
         value: &YamlNode,
         draft: &TaskDraft,
     ) -> Option<(&'static ModuleSpec, Arc<str>, TaskArgs)> {
-        let read = arguments(
-            &modules::TEMPLATED,
-            value,
-            draft.args.as_ref(),
-            &mut HashMap::new(),
-        );
-        let mut args = self.ok(read)?;
+        let mut args = self.read_unchecked(&modules::TEMPLATED, value, draft)?;
         args.doubtful = true;
         Some((&modules::TEMPLATED, Arc::from(name), args))
     }
@@ -193,13 +198,7 @@ impl LoadContext<'_> {
         value: &YamlNode,
         draft: &TaskDraft,
     ) -> Option<(&'static ModuleSpec, Arc<str>, TaskArgs)> {
-        let read = arguments(
-            &external_modules::MODULE,
-            value,
-            draft.args.as_ref(),
-            &mut HashMap::new(),
-        );
-        let mut args = self.ok(read)?;
+        let mut args = self.read_unchecked(&external_modules::MODULE, value, draft)?;
         args.foreign = Some(Arc::new(found));
         Some((&external_modules::MODULE, Arc::from(name), args))
     }
