@@ -1,5 +1,5 @@
 //! kubespray needs neither Python nor Ansible on the controller. `names.txt` has the names that its
-//! releases from 2.24 to 2.31 use, and `list_names.py` makes that list from checkouts.
+//! releases from 2.24 to 2.32 use, and `list_names.py` makes that list from checkouts.
 
 mod checkout;
 
@@ -9,7 +9,11 @@ use kopsrun::language::template::Templar;
 const NAMES: &str = include_str!("names.txt");
 
 /// The modules that are not built in, each with the reason. docs/modules.md names them too.
-const EXCEPTIONS: [(&str, &str); 2] = [
+const EXCEPTIONS: [(&str, &str); 3] = [
+    (
+        "mount_facts",
+        "it runs only to reset a host, which no operation leaves to kubespray",
+    ),
     (
         "community.general.redhat_subscription",
         "it runs only to register a Red Hat host, which needs Red Hat's servers",

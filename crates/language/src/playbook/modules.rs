@@ -486,6 +486,10 @@ pub(super) const REFUSED: &[(&str, &str)] = &[
         "kopsrun has no module that changes data volumes; use `command: lvcreate …`.",
     ),
     (
+        "mount_facts",
+        "Use the fact `ansible_mounts`, or `command: findmnt --json`.",
+    ),
+    (
         "npm",
         "A cluster needs no npm packages; use `command: npm …`.",
     ),
