@@ -3,11 +3,12 @@
 use super::error::LinkError;
 use super::rsa_signer::RsaSigner;
 use super::settings::SshPrompt;
+use super::ssh::lock;
 use kopsrun_safe_types::secret::Secret;
 use russh::keys::{
     Algorithm, Certificate, PrivateKey, PublicKey, decode_secret_key, load_openssh_certificate,
 };
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -48,9 +49,20 @@ impl KeyFault {
 #[derive(Default)]
 pub(super) struct KeyRing {
     loaded: Mutex<HashMap<PathBuf, Result<SigningKey, KeyFault>>>,
+    /// The files that [`Self::leave_to_program`] has named. `loaded` can be locked for a prompt.
+    unusable: Mutex<HashSet<PathBuf>>,
 }
 
 impl KeyRing {
+    /// Notes that only the ssh program or ssh-agent can sign with this key.
+    pub(super) fn leave_to_program(&self, path: &Path) {
+        lock(&self.unusable).insert(path.to_owned());
+    }
+
+    pub(super) fn is_left_to_program(&self, path: &Path) -> bool {
+        lock(&self.unusable).contains(path)
+    }
+
     /// The key of a file. Blocking: decryption takes time by design, and a person may be asked, once for all hosts.
     pub(super) fn load(&self, path: &Path, prompt: &dyn SshPrompt) -> Result<SigningKey, KeyFault> {
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);

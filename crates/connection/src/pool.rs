@@ -296,7 +296,7 @@ impl SharedPool {
         let attempt = || self.try_hop(host, hop, via.clone(), silence);
         let result = self.ask_about_unknown_key(label, hop, attempt).await;
         if let Err(refusal @ LinkError::AuthFailed { offered, .. }) = &result
-            && hop.auth.can_program_do_more(offered)
+            && hop.auth.can_program_do_more(offered, &self.keys)
         {
             lock(&self.left_to_program).insert(login, refusal.clone());
         }

@@ -1,6 +1,6 @@
 //! How one host is reached.
 
-use super::keys::is_security_key;
+use super::keys::KeyRing;
 use super::settings::HostKeyPolicy;
 use kopsrun_safe_types::secret::Secret;
 use std::path::PathBuf;
@@ -122,13 +122,16 @@ pub struct SshAuth {
 }
 
 impl SshAuth {
-    /// Returns whether the ssh program might log in where we could not: with a Kerberos ticket, a shared connection or a security
-    /// key. `offered` are the server's methods.
-    pub(super) fn can_program_do_more(&self, offered: &[String]) -> bool {
+    /// Returns whether the ssh program might log in where we could not: with a Kerberos ticket, a shared connection or a key
+    /// that we can't sign with. `offered` are the server's methods.
+    pub(super) fn can_program_do_more(&self, offered: &[String], ring: &KeyRing) -> bool {
         let offers_kerberos = offered.iter().any(|method| method.starts_with("gssapi"));
         self.allows_kerberos && offers_kerberos
             || self.has_control_path
-            || self.keys.iter().any(|key| is_security_key(&key.path))
+            || self
+                .keys
+                .iter()
+                .any(|key| ring.is_left_to_program(&key.path))
     }
 }
 

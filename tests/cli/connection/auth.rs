@@ -35,8 +35,6 @@ async fn keys_of_every_type() {
     for args in [
         &["-t", "ed25519"][..],
         &["-t", "rsa", "-b", "2048"],
-        // ring refuses this size.
-        &["-t", "rsa", "-b", "1536"],
         &["-t", "ecdsa", "-b", "256"],
         &["-t", "ecdsa", "-b", "521"],
         &["-t", "rsa", "-b", "2048", "-m", "PEM"],
@@ -365,6 +363,30 @@ async fn an_encrypted_rsa_key_logs_in_with_its_certificate() {
     settings.prompt = Arc::new(PassphrasePrompt("secret words"));
     let user = whoami(&sshd, settings, &[("ansible_ssh_private_key_file", &key)]).await;
     assert_eq!(user.unwrap(), "root");
+}
+
+#[tokio::test]
+async fn the_built_in_client_never_signs_with_an_rsa_key_that_ring_refuses() {
+    let sshd = TestSshd::usual();
+    let folder = tempfile::tempdir().unwrap();
+    let key = keygen(&folder.path().join("key"), &["-t", "rsa", "-b", "1536"]);
+    std::fs::write(sshd.path().join("authorized_keys"), "").unwrap();
+    sshd.authorize(&key.with_extension("pub"));
+    let key = key.display().to_string();
+    // ssh doesn't take its home directory from the environment.
+    let args = format!("-o UserKnownHostsFile={}", sshd.known_hosts().display());
+    let vars = [
+        ("ansible_ssh_private_key_file", key.as_str()),
+        ("ansible_ssh_common_args", args.as_str()),
+    ];
+
+    let mut without_ssh = sshd.settings();
+    without_ssh.ssh_program = folder.path().join("missing");
+    let error = whoami(&sshd, without_ssh, &vars).await.unwrap_err();
+
+    let advice = "an RSA key of an unusual size: add it to ssh-agent";
+    assert!(error.advice()[0].ends_with(advice), "{error:?}");
+    assert_eq!(whoami(&sshd, sshd.settings(), &vars).await.unwrap(), "root");
 }
 
 /// As after a login with a second factor, which only a person can make.

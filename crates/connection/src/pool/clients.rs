@@ -85,7 +85,10 @@ impl SharedPool {
         let LinkError::AuthFailed { offered, .. } = refusal.without_bastion() else {
             return Err(refusal);
         };
-        if !hops.iter().any(|hop| hop.auth.can_program_do_more(offered)) {
+        if !hops
+            .iter()
+            .any(|hop| hop.auth.can_program_do_more(offered, &self.keys))
+        {
             return Err(refusal);
         }
 

@@ -12,6 +12,7 @@ use russh::keys::agent::AgentIdentity;
 use russh::keys::agent::client::AgentClient;
 use russh::keys::{Algorithm, Certificate, HashAlg, PrivateKeyWithHashAlg, PublicKey};
 use russh::{MethodKind, MethodSet, Signer};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::error::Elapsed;
@@ -290,10 +291,7 @@ impl LogIn<'_> {
         }
         let path = &file.path;
         if is_security_key(path) {
-            self.notes.push(format!(
-                "{} is a security key: add it to ssh-agent",
-                path.display()
-            ));
+            self.leave_to_program(path, "a security key");
             return Ok(false);
         }
         let certificate = read_certificate(path);
@@ -322,11 +320,23 @@ impl LogIn<'_> {
                 return Ok(false);
             }
         };
+        // The time that the crate `rsa` takes to sign tells the host something about the key.
+        if key.key.algorithm().is_rsa() && key.rsa.is_none() {
+            self.leave_to_program(path, "an RSA key of an unusual size");
+            return Ok(false);
+        }
         self.tried.push(format!("key {}", path.display()));
         if certificate.is_some() && self.sign_in(&key, certificate).await? {
             return Ok(true);
         }
         self.sign_in(&key, None).await
+    }
+
+    fn leave_to_program(&mut self, path: &Path, kind: &str) {
+        self.around.keys.leave_to_program(path);
+        let path = path.display();
+        self.notes
+            .push(format!("{path} is {kind}: add it to ssh-agent"));
     }
 
     /// Asks the server whether it would accept the certificate or the key, which needs no private key.
