@@ -137,6 +137,15 @@ impl OperationArgs {
 /// The S3 settings by lowercase variable name, and the content of the CA bundle if one is set.
 type AwsSettings = (BTreeMap<String, String>, Option<Vec<u8>>);
 
+/// The settings with which a profile gets its credentials in another way than from its own keys.
+const OTHER_LOGINS: [&str; 5] = [
+    "role_arn",
+    "sso_session",
+    "sso_start_url",
+    "login_session",
+    "credential_process",
+];
+
 /// Finds the S3 settings as the AWS tools do: in the environment, then in the files in `~/.aws`.
 /// A profile, region or endpoint in the store's name (`named`) takes precedence.
 fn aws(named: &BTreeMap<String, String>, context: &CommandContext) -> Result<AwsSettings, String> {
@@ -163,6 +172,18 @@ fn aws(named: &BTreeMap<String, String>, context: &CommandContext) -> Result<Aws
         }
     }
     let has_keys = settings.contains_key("aws_access_key_id");
+    let has_role = asked.is_none() && settings.contains_key("aws_web_identity_token_file");
+    let mut logins = OTHER_LOGINS.into_iter();
+    // Without this refusal, the machine's own role would take the profile's place.
+    if let Some(login) = logins.find(|name| files.contains_key(&format!("aws_{name}")))
+        && !has_keys
+        && !has_role
+    {
+        return Err(format!(
+            "the AWS profile '{}' logs in with `{login}`, which kopsrun doesn't support; name no profile in the store's address, and give its keys in the environment: aws configure export-credentials --format env",
+            asked.unwrap_or("default")
+        ));
+    }
     for (name, value) in files {
         // Don't mix credentials from the environment and from the files: they would not match.
         let is_secret = name.contains("key") || name.contains("token");
@@ -215,7 +236,10 @@ fn profile_of(profile: &str, context: &CommandContext) -> Result<BTreeMap<String
         for entry in entries {
             let section = entry.section.strip_prefix("profile ");
             if section.unwrap_or(&entry.section).trim() == profile
-                && KNOWN.contains(&entry.key.as_str())
+                && KNOWN
+                    .iter()
+                    .chain(&OTHER_LOGINS)
+                    .any(|name| entry.key == *name)
             {
                 let name = entry.key.trim_start_matches("aws_");
                 found.entry(format!("aws_{name}")).or_insert(entry.value);

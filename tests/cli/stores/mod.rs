@@ -147,7 +147,12 @@ fn what_is_wrong_is_told_by_its_name(here: &BackupController<'_>) {
     );
     let id = users.lines().nth(1).expect("an id").to_owned();
     users.push_str(&format!("[liar]\n{id}\naws_secret_access_key = hunter2\n"));
+    users.push_str("[admin]\nrole_arn = arn:aws:iam::1:role/admin\nsource_profile = owner\n");
     fs::write(server.credentials(), users).expect("written");
+    copy(
+        &server.store("sets", "admin"),
+        &["'admin' logs in with `role_arn`"],
+    );
     copy(
         &server.store("sets", "stranger"),
         &["InvalidAccessKeyId", "~/.aws/credentials"],

@@ -312,3 +312,74 @@ impl BackupStore for S3Store {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::TcpListener;
+
+    /// AWS refuses a request with an `x-amz-` header that is not signed. The servers of the other
+    /// tests accept it, so this listener stands in for that rule alone.
+    #[tokio::test]
+    async fn each_header_of_amazon_is_signed() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let address = listener.local_addr().expect("an address");
+        let settings = [
+            ("aws_endpoint", format!("http://{address}")),
+            ("aws_access_key_id", "id".to_owned()),
+            ("aws_secret_access_key", "secret".to_owned()),
+            ("aws_session_token", "token".to_owned()),
+        ];
+        let bucket = BucketSettings {
+            bucket: "sets".to_owned(),
+            settings: settings
+                .map(|(name, value)| (name.to_owned(), value))
+                .into(),
+            ..BucketSettings::default()
+        };
+        let store = S3Store::new("s3".to_owned(), Ok(bucket));
+
+        let requests = async {
+            drop(store.list(None).await);
+            drop(store.read("set", "file").await);
+            drop(store.remove("set", "file").await);
+            drop(store.give_up("set", "file", "1").await);
+            for size in [0, MIN_PART_BYTES + 1] {
+                let mut empty = tokio::io::empty();
+                drop(
+                    store
+                        .write("set", "file", &mut empty, size, &|_| Ok(()))
+                        .await,
+                );
+            }
+        };
+        let checks = async {
+            for _ in 0..6 {
+                let (mut socket, _) = listener.accept().await.expect("a request");
+                let mut lines = BufReader::new(&mut socket).lines();
+                let mut head = Vec::new();
+                while let Some(line) = lines
+                    .next_line()
+                    .await
+                    .expect("a line")
+                    .filter(|line| !line.is_empty())
+                {
+                    head.push(line);
+                }
+                let refusal =
+                    b"HTTP/1.1 403 Forbidden\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
+                socket.write_all(refusal).await.expect("written");
+
+                let signed = head
+                    .iter()
+                    .find_map(|line| line.split_once("SignedHeaders="));
+                let signed: Vec<_> = signed.expect("a signature").1.split([';', ',']).collect();
+                let names = head.iter().filter_map(|line| Some(line.split_once(':')?.0));
+                let mut names = names.filter(|name| name.starts_with("x-amz-"));
+                assert!(names.all(|name| signed.contains(&name)), "{head:#?}");
+            }
+        };
+        tokio::join!(requests, checks);
+    }
+}
