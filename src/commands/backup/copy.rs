@@ -16,8 +16,8 @@ Examples:
   kopsrun backup copy cluster-20261121-093000 --store /mnt/nas/backups --store s3://backups/prod?region=eu-central-1
 
 `kopsrun backup create` copies new backup sets automatically. Every copied file
-is read back from the store and compared. An existing copy is compared too, and
-replaced if it is damaged.";
+is read back from the store and compared. An existing copy is compared too. A
+damaged file is replaced by an intact one, in a store or on the controller.";
 
 /// Copy backup sets to the stores
 #[derive(Debug, Args)]

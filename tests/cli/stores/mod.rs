@@ -124,6 +124,7 @@ fn buckets_hold_copies_that_are_proven() {
     a_copy_comes_back_on_another_controller(&here);
     a_forged_set_is_not_taken(&here);
     damaged_copies_are_found_and_mended(&here);
+    no_intact_file_is_lost_to_a_damaged_copy(&server);
     a_network_that_breaks_delays_a_copy_only(&here);
     a_killed_copy_is_no_set_and_goes(&here);
     one_store_that_fails_keeps_the_other_copies(&here);
@@ -354,6 +355,38 @@ fn damaged_copies_are_found_and_mended(here: &BackupController<'_>) {
         &["there is no backup set"],
     );
     here.says(&["copy", SET, "--store", store], 0, &["copied to"]);
+}
+
+fn no_intact_file_is_lost_to_a_damaged_copy(server: &BucketServer) {
+    let here = BackupController::new(server);
+    let snapshot = json!({
+        "file": "snapshot.db", "size": 1, "sha256": hash(b"x"), "cluster_id": "a1", "member_id": "b", "member": "etcd1",
+        "etcd_version": "3.5.16", "revision_before": 1, "raft_index": 1, "without_majority": false,
+        "summary": { "revision": 1, "pairs": 0, "keys": 0, "hash": "0", "consistent_index": null, "resources": {} },
+    });
+    here.make(SET, 1, json!({ "snapshot": snapshot }));
+    let own = here.backups().join(SET);
+    fs::write(own.join("snapshot.db"), "x").expect("written");
+    let store = tempfile::tempdir().expect("a directory");
+    let stored = store.path().join(SET);
+    let copy = ["copy", SET, "--store", store.path().to_str().expect("text")];
+    here.says(&copy, 0, &["copied to"]);
+    let read = |dir: &Path, file: &str| fs::read(dir.join(file)).expect("read");
+    let archive = read(&own, "node1.tar");
+
+    fs::write(own.join("snapshot.db"), "y").expect("written");
+    fs::write(stored.join("node1.tar"), "y").expect("written");
+    here.says(&copy, 0, &["snapshot.db is damaged", "was repaired from"]);
+    for dir in [&own, &stored] {
+        assert!(read(dir, "snapshot.db") == b"x" && read(dir, "node1.tar") == archive);
+    }
+
+    // No copy of the archive is left. The store's snapshot may still be the only one.
+    for dir in [&own, &stored] {
+        fs::write(dir.join("node1.tar"), "y").expect("written");
+    }
+    here.says(&copy, 2, &["can't be repaired", "NOT COPIED"]);
+    assert!(read(&stored, "snapshot.db") == b"x" && stored.join("manifest.json").exists());
 }
 
 fn a_network_that_breaks_delays_a_copy_only(here: &BackupController<'_>) {

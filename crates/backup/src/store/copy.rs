@@ -30,7 +30,7 @@ pub enum CopyOutcome {
     New,
     /// The store already had an intact copy.
     There,
-    /// The store had a damaged copy, which was replaced.
+    /// The store had damaged files, which were replaced.
     Mended,
 }
 
@@ -59,6 +59,7 @@ pub async fn copy(
 
     let stored_files = store.list(Some(name)).await.map_err(&failed)?;
     let mut copied = CopyOutcome::New;
+    let mut files = set.manifest.files();
     if stored_files.iter().any(|object| object.file == MANIFEST) {
         if read_small_file(store, name, MANIFEST)
             .await
@@ -73,48 +74,53 @@ pub async fn copy(
                 hints: vec!["use a separate folder in the store for each cluster".to_owned()],
             });
         }
-        if remote_sets::check(store, set)
-            .await
+        let damaged = remote_sets::find_damaged(store, set).await;
+        files = damaged
             .map_err(&failed)?
-            .is_empty()
-        {
-            if !stored_files
-                .iter()
-                .any(|object| object.file == sign::signature_file(MANIFEST))
-            {
-                upload_signature(store, name, MANIFEST, &text, signer).await?;
-            }
-            remote_sets::sync_verification(set, store).await?;
-            return Ok(CopyOutcome::There);
-        }
-        copied = CopyOutcome::Mended;
+            .into_iter()
+            .map(|(file, _)| file)
+            .collect();
+        copied = if files.is_empty() {
+            CopyOutcome::There
+        } else {
+            CopyOutcome::Mended
+        };
     }
 
-    let transfer_note = TransferNote::begin(root, store, name)?;
-    if copied == CopyOutcome::Mended {
-        store.remove(name, MANIFEST).await.map_err(&failed)?;
-    }
-    match send(set, &text, store, &transfer_note, signer, sink).await {
-        Ok(()) => transfer_note.remove_note().map(|()| copied),
-        Err(error) => {
+    // Only damaged files are replaced: the store may have the last intact copy of any other.
+    if copied != CopyOutcome::There {
+        let transfer_note = TransferNote::begin(root, store, name)?;
+        let sent = async {
+            send_files(set, &files, store, &transfer_note, sink).await?;
+            if copied == CopyOutcome::New {
+                upload_signature(store, name, MANIFEST, &text, signer).await?;
+                put(store, name, MANIFEST, &text).await.map_err(&failed)?;
+            }
+            Ok(())
+        };
+        if let Err(error) = sent.await {
             transfer_note.undo(store).await;
-            Err(error)
+            return Err(error);
         }
+        transfer_note.remove_note()?;
     }
+
+    let signature = sign::signature_file(MANIFEST);
+    if copied != CopyOutcome::New && !stored_files.iter().any(|object| object.file == signature) {
+        upload_signature(store, name, MANIFEST, &text, signer).await?;
+    }
+    remote_sets::sync_verification(set, store).await?;
+    Ok(copied)
 }
 
-/// Uploads the set's files, then the manifest with its signature, then the verification.
-async fn send(
+/// Uploads these files of the set, and reads them back.
+async fn send_files(
     set: &BackupSet,
-    manifest: &[u8],
+    files: &[OnDisk],
     store: &dyn BackupStore,
     transfer_note: &TransferNote,
-    signer: &SetSigner,
     sink: &dyn EventSink,
 ) -> Result<(), BackupError> {
-    let name = &set.manifest.set;
-    let failed = BackupError::store(store);
-    let files = set.manifest.files();
     let sizes = files
         .iter()
         .map(|file| fs::metadata(set.dir.entry(&file.name)));
@@ -126,17 +132,11 @@ async fn send(
         total: total_size * 2,
     };
 
-    stream::iter(&files)
+    stream::iter(files)
         .map(|file| copy_file(set, file, store, transfer_note, watch))
         .buffer_unordered(AT_ONCE)
         .try_collect::<()>()
-        .await?;
-
-    upload_signature(store, name, MANIFEST, manifest, signer).await?;
-    put(store, name, MANIFEST, manifest)
         .await
-        .map_err(&failed)?;
-    remote_sets::sync_verification(set, store).await
 }
 
 /// Signs `text`, the content of `file`, and uploads the signature beside that file.

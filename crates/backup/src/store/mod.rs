@@ -6,6 +6,7 @@ mod directory;
 mod location;
 mod pending_transfer;
 mod remote_sets;
+mod repair;
 mod s3;
 mod sftp;
 
@@ -13,6 +14,7 @@ pub use copy::{CopyOutcome, copy};
 pub use directory::DirectoryStore;
 pub use location::StoreLocation;
 pub use remote_sets::{check, contains, download, list_sets, manifest, remove, sync_verification};
+pub use repair::repair;
 pub use s3::{BucketSettings, S3Store};
 pub use sftp::SftpStore;
 

@@ -1,6 +1,6 @@
 //! Lists, checks, downloads and removes the sets in a store.
 
-use super::copy::{CopyProgress, UploadReader, drain, put, upload_signature};
+use super::copy::{CopyProgress, OnDisk, UploadReader, drain, put, upload_signature};
 use super::pending_transfer::{self, TransferNote};
 use super::{BackupStore, is_plain};
 use crate::backup_set::{
@@ -8,9 +8,10 @@ use crate::backup_set::{
     prepare_private, private_file,
 };
 use crate::error::BackupError;
+use crate::manifest::SetManifest;
 use crate::progress::ProgressMeter;
 use crate::set_directory::SetDirectory;
-use crate::sign;
+use crate::sign::{self, SetSigner};
 use crate::verification;
 use futures::{StreamExt, TryStreamExt, stream};
 use kopsrun_journal::EventSink;
@@ -147,23 +148,28 @@ pub async fn contains(store: &dyn BackupStore, set: &str) -> Result<bool, Backup
 /// The store fails for another reason than a missing file.
 pub async fn check(store: &dyn BackupStore, set: &BackupSet) -> io::Result<Vec<String>> {
     let name = &set.manifest.set;
-    let files = set.manifest.files();
-    let wrong: Vec<Option<String>> = stream::iter(&files)
+    let damaged = find_damaged(store, set).await?.into_iter();
+    let messages =
+        damaged.map(|(file, why)| format!("{}/{name}/{}: {why}", store.name(), file.name));
+    Ok(messages.collect())
+}
+
+/// Reads all files of the set in the store, and returns each missing or damaged one with the reason.
+pub(super) async fn find_damaged(
+    store: &dyn BackupStore,
+    set: &BackupSet,
+) -> io::Result<Vec<(OnDisk, String)>> {
+    let name = &set.manifest.set;
+    let wrong: Vec<_> = stream::iter(set.manifest.files())
         .map(|file| async move {
-            let sentence =
-                |why: &str| Some(format!("{}/{name}/{}: {why}", store.name(), file.name));
-            match store.read(name, &file.name).await {
+            let why = match store.read(name, &file.name).await {
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {
-                    Ok(sentence("it is missing, but the manifest lists it"))
+                    Some("it is missing, but the manifest lists it".to_owned())
                 }
-                Err(error) => Err(error),
-                Ok(reader) => {
-                    let found = drain(reader, None).await?;
-                    Ok(file
-                        .describe_mismatch(&found, &set.manifest)
-                        .and_then(|why| sentence(&why)))
-                }
-            }
+                Err(error) => return Err(error),
+                Ok(reader) => file.describe_mismatch(&drain(reader, None).await?, &set.manifest),
+            };
+            Ok(why.map(|why| (file, why)))
         })
         .buffered(4)
         .try_collect()
@@ -245,26 +251,51 @@ pub async fn download(
     };
     for file in &files {
         let path = new_set.part.entry(&file.name);
-        let from = store.read(name, &file.name).await.map_err(&failed)?;
-        let mut from = UploadReader::new(from, Some(watch));
-        let mut into = tokio::fs::File::from_std(private_file(&path)?);
-        // Read one byte more than expected, to detect a file that is too long.
-        tokio::io::copy(
-            &mut (&mut from).take(
-                file.size()
-                    .map_or(MAX_MANIFEST_BYTES, |size| size.saturating_add(1)),
-            ),
-            &mut into,
-        )
+        download_file(store, &manifest, file, &path, Some(watch)).await?;
+    }
+    download_verification(store, name, signer, &new_set.part).await?;
+
+    new_set.publish(manifest)
+}
+
+/// Downloads one file of a set to the new file `path`, and fails if it differs from the manifest.
+pub(super) async fn download_file(
+    store: &dyn BackupStore,
+    manifest: &SetManifest,
+    file: &OnDisk,
+    path: &Path,
+    watch: Option<CopyProgress<'_>>,
+) -> Result<(), BackupError> {
+    let failed = BackupError::store(store);
+    let name = &manifest.set;
+    let from = store.read(name, &file.name).await.map_err(&failed)?;
+    let mut from = UploadReader::new(from, watch);
+    let mut into = tokio::fs::File::from_std(private_file(path)?);
+
+    // Read one byte more than expected, to detect a file that is too long.
+    let limit = file
+        .size()
+        .map_or(MAX_MANIFEST_BYTES, |size| size.saturating_add(1));
+    tokio::io::copy(&mut (&mut from).take(limit), &mut into)
         .await
         .map_err(&failed)?;
-        into.sync_all().await.map_err(BackupError::io(&path))?;
-        if let Some(reason) = file.describe_mismatch(&from.finish(), &manifest) {
-            let path = PathBuf::from(store.name()).entry(name).entry(&file.name);
-            return Err(BackupError::Damaged { path, reason });
-        }
-    }
+    into.sync_all().await.map_err(BackupError::io(path))?;
 
+    if let Some(reason) = file.describe_mismatch(&from.finish(), manifest) {
+        let path = PathBuf::from(store.name()).entry(name).entry(&file.name);
+        return Err(BackupError::Damaged { path, reason });
+    }
+    Ok(())
+}
+
+/// Copies the store's verification of a set into `dir`, if it has one with a trusted signature.
+pub(super) async fn download_verification(
+    store: &dyn BackupStore,
+    name: &str,
+    signer: &SetSigner,
+    dir: &Path,
+) -> Result<(), BackupError> {
+    let failed = BackupError::store(store);
     let verification_text =
         if_there(read_small_file(store, name, verification::FILE).await).map_err(&failed)?;
     let signature =
@@ -275,10 +306,9 @@ pub async fn download(
             .check_signature(name, &text, signature.as_deref())?
             .is_none()
     {
-        signer.write_signed(&new_set.part, verification::FILE, &text)?;
+        signer.write_signed(dir, verification::FILE, &text)?;
     }
-
-    new_set.publish(manifest)
+    Ok(())
 }
 
 /// Turns the error `NotFound` into `None`.

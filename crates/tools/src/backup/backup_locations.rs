@@ -65,7 +65,7 @@ pub async fn copy(
 }
 
 /// Returns the set of this name, or `None` if there is none. A set that is not on the controller is
-/// downloaded from the first store that has an intact copy.
+/// downloaded from the first store that has an intact copy, and so is a damaged file of one that is.
 pub async fn find_set(
     places: &BackupLocations,
     name: &str,
@@ -81,6 +81,7 @@ pub async fn find_set(
         });
     }
     if let Some(set) = sets.into_iter().find(|set| set.manifest.set == name) {
+        store::repair(&set, &places.stores, sink).await?;
         return Ok(Some(set));
     }
 
@@ -274,7 +275,7 @@ fn describe_missing_latest(closed: &[OperationError], has_other_sets: bool) -> O
 }
 
 /// Downloads the set that a restore needs: the set `name`, or else the newest with files of `node`.
-/// A set that is already on the controller is left as it is, even if it is damaged.
+/// A set whose manifest on the controller is damaged is left as it is.
 pub async fn fetch(
     site: &ClusterSite,
     name: Option<&str>,
@@ -286,22 +287,20 @@ pub async fn fetch(
         let ours = cluster_identity::sets_of_this_cluster(site).await?;
         let wanted = |set: &BackupSet| set.manifest.node(node).is_some() && ours(set);
         if let Some(newest) = list_names(places, &wanted, sink).await?.first() {
-            download_if_absent(places, newest, sink).await?;
+            download_unless_unusable(places, newest, sink).await?;
         }
         return Ok(());
     };
-    download_if_absent(places, name, sink).await
+    download_unless_unusable(places, name, sink).await
 }
 
-async fn download_if_absent(
+async fn download_unless_unusable(
     places: &BackupLocations,
     name: &str,
     sink: &dyn EventSink,
 ) -> Result<(), OperationError> {
-    let SetListing { sets, damaged } = kopsrun_backup::list(&places.here)?;
-    let here = sets.iter().map(|set| &set.manifest.set);
-    let mut here = here.chain(damaged.iter().map(|(set, _)| set));
-    if here.any(|set| set == name) {
+    let damaged = kopsrun_backup::list(&places.here)?.damaged;
+    if damaged.iter().any(|(set, _)| set == name) {
         Ok(())
     } else {
         find_set(places, name, sink).await.map(drop)
