@@ -41,6 +41,29 @@ fn the_data_of_members_that_sync_beat_an_older_backup() {
 }
 
 #[test]
+fn a_newer_set_in_a_store_beats_the_controllers() {
+    let lab = TestLab::with_etcd("instore", "35");
+    lab.etcdctl("node1", &["put", "a", "in both sets"]);
+    crate::disasters::proven_set(&lab);
+    lab.etcdctl("node1", &["put", "b", "only in the store"]);
+    let store = tempfile::tempdir().expect("a directory");
+    let store = format!("--store={}", store.path().display());
+    lab.succeed(&["backup", "create"]);
+    let set = crate::disasters::drilled_set(&lab);
+    lab.succeed(&["backup", "copy", &set, &store]);
+    std::fs::remove_dir_all(lab.state().join("backups").join(&set)).expect("removed");
+    for host in &NODES[..3] {
+        lab.sh(host, LOSE);
+    }
+
+    lab.kopsrun(&["recover", "--plan", "--store=/unmounted"])
+        .says(0, &["LOST: newer data, if it is in a store", "/unmounted"]);
+    lab.kopsrun(&["recover", "--yes", &store])
+        .says(0, &[&format!("To do: restore etcd {set}")]);
+    has_keys(&lab, &["a", "b"]);
+}
+
+#[test]
 #[ignore = "make test-full"]
 fn members_that_run_and_cannot_be_asked_are_not_restored_over() {
     let lab = TestLab::with_etcd("silent", "35");

@@ -66,12 +66,18 @@ pub async fn list_locations(
 }
 
 /// Returns each set of the listings once, the oldest first. This order says which set is the newest,
-/// wherever it is kept. Of several copies the first counts, so the controller's comes before a store's.
+/// wherever it is kept. Of several copies the first counts, so the controller's comes before a store's,
+/// unless it lacks a file.
 pub fn merge_listings(listings: &[LocationListing]) -> Vec<&BackupSet> {
     let mut sets = BTreeMap::new();
     for set in listings.iter().flat_map(|listing| &listing.found.sets) {
         let key = (set.manifest.taken, &set.manifest.set);
-        sets.entry(key).or_insert(set);
+        let first = sets.entry(key).and_modify(|first: &mut &BackupSet| {
+            if !first.is_whole() {
+                *first = set;
+            }
+        });
+        first.or_insert(set);
     }
     sets.into_values().collect()
 }

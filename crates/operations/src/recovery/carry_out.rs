@@ -28,6 +28,7 @@ use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use kopsrun_step_engine::{OperationError, RunContext, WaitControl, groups, shown_plan};
 use kopsrun_steps::members::MemberChange;
 use kopsrun_steps::{drain, host_key, outcome, supervise};
+use kopsrun_tools::backup::backup_locations;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -211,6 +212,11 @@ impl RecoverOptions {
         cx: &RunContext,
         action: &RecoveryAction,
     ) -> Result<OperationReport, OperationStop> {
+        // `restore etcd` reads only the controller's sets.
+        if let RecoveryAction::Restore(set) | RecoveryAction::RestoreOverEmptied(set) = action {
+            backup_locations::require_set(&cx.site.places(), set, cx).await?;
+        }
+
         let request = match action.clone() {
             RecoveryAction::FromSurvivor(from) => {
                 return self

@@ -59,14 +59,14 @@ impl DisasterFacts<'_> {
         notes: &mut Vec<String>,
     ) -> PlanResult<RecoveryAction> {
         let finding = format!("etcd on {host} has lost the cluster's data, and has started empty");
-        // Only the controller is searched, because `restore etcd` as a child run downloads nothing.
-        let sets = self.state.controller_sets()?.list_sets_of(self.known);
+        let sets = self.state.all_sets()?.list_sets_of(self.known);
         let Some(set) = sets.iter().rfind(|set| set.verification.is_some()) else {
             return Err(self.refuse_without_set(&finding)?.into());
         };
 
         notes.push(finding);
         notes.push(describe_source(set));
+        notes.extend(self.describe_unread_sources()?);
         if let Some(newest) = sets.last().filter(|newest| newest.taken > set.taken) {
             let name = &newest.name;
             notes.push(format!(

@@ -36,15 +36,15 @@ pub fn forecast_recovery<'a>(
     let on_controller = on_controller?.list_sets_of(cluster);
 
     // A store that is slow or down must not delay a report that doesn't need it.
-    if let Ok(set) = choose_source(lost, &on_controller, &on_controller) {
+    if let Ok(set) = choose_source(lost, &on_controller) {
         check_key(site, set, state)?;
         return Ok(Some(set));
     }
     let all = match state.all_sets().attempt()? {
         Ok(catalog) => catalog.list_sets_of(cluster),
-        Err(_) => on_controller.clone(),
+        Err(_) => on_controller,
     };
-    Ok(Some(choose_source(lost, &on_controller, &all)?))
+    Ok(Some(choose_source(lost, &all)?))
 }
 
 /// Opens one archive of the set, to see whether the controller has its key. A report has no set.
@@ -58,10 +58,9 @@ fn check_key(site: &ClusterSite, listed: &ListedSet, state: &ClusterState) -> Pl
     Ok(())
 }
 
-/// `all` has the sets of the controller and of the stores, the oldest first.
+/// `all` are the cluster's sets, the oldest first.
 fn choose_source<'a>(
     lost: LostParts,
-    on_controller: &[&'a ListedSet],
     all: &[&'a ListedSet],
 ) -> Result<&'a ListedSet, OperationError> {
     let create = || suggest_command("take one", "kopsrun backup create");
@@ -82,7 +81,7 @@ fn choose_source<'a>(
         }
     }
 
-    match choose_newest_data(on_controller) {
+    match choose_newest_data(all) {
         Some(set) if set.verification.is_some() => Ok(set),
         Some(_) => Err(OperationError::new("the newest backup set is not verified")
             .hint(suggest_command("verify it", "kopsrun backup drill"))),
@@ -132,7 +131,7 @@ mod tests {
                 etcd_data,
                 control_plane,
             };
-            let chosen = choose_source(lost, sets, sets);
+            let chosen = choose_source(lost, sets);
             chosen.map_or_else(|why| why.hints[0].to_string(), |_| "recover".to_owned())
         };
         let stacked = ListedSet {

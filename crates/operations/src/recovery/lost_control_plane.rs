@@ -192,12 +192,7 @@ impl DisasterFacts<'_> {
             return Ok(None);
         }
 
-        let catalog = self.state.all_sets()?;
-        for failure in &catalog.store_failures {
-            let warning = format!("there may be newer backup sets: {failure}");
-            self.state.warn(None, warning);
-        }
-        let sets = catalog.list_sets_of(self.known);
+        let sets = self.state.all_sets()?.list_sets_of(self.known);
         let Some(set) = choose_set(&sets) else {
             return Ok(None);
         };
@@ -221,6 +216,7 @@ impl DisasterFacts<'_> {
             hosts.join(", ")
         ));
         notes.extend(describe_choice(set, &sets));
+        notes.extend(self.describe_unread_sources()?);
         Ok(Some(set.name.clone()))
     }
 

@@ -1,5 +1,5 @@
-//! Refuses a recovery that has no data to start from, and names the backup sets that the operator
-//! can choose: those in the stores, and on a new controller those of any cluster.
+//! Names the backup sets that a recovery can't choose by itself: those that can't be read, and on a
+//! new controller those of any cluster.
 
 use super::DisasterFacts;
 use jiff::Timestamp;
@@ -7,11 +7,44 @@ use kopsrun_facts::backup_catalog::{ListedSet, SetCatalog};
 use kopsrun_state::{PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::hint::{OperatorHint, suggest_command, suggest_options};
 use kopsrun_step_engine::wording::list_some;
-use kopsrun_step_engine::{OperationError, groups};
-use std::collections::BTreeMap;
+use kopsrun_step_engine::{OperationError, PlanImpact, groups};
+use std::collections::{BTreeMap, BTreeSet};
 
 impl DisasterFacts<'_> {
-    /// Returns the refusal for a cluster of which no disk and no set on the controller has data.
+    /// Returns a LOST note for each source that may have newer data than the chosen one.
+    pub(super) fn describe_unread_sources(&self) -> PlanResult<Vec<String>> {
+        let catalog = self.state.all_sets()?;
+        let stores = catalog.store_failures.iter();
+        let mut notes: Vec<_> = stores
+            .map(|why| {
+                format!(
+                    "newer data, if it is in a store that can't be listed: {}",
+                    why.message
+                )
+            })
+            .collect();
+
+        let sets: BTreeSet<_> = catalog
+            .damaged
+            .iter()
+            .chain(&catalog.unusable_in_stores)
+            .collect();
+        let usable = catalog.list_later_sets(Timestamp::MIN);
+        let mut sets: Vec<_> = sets.into_iter().rev().collect();
+        sets.retain(|name| usable.iter().all(|set| set.name != **name));
+        if !sets.is_empty() {
+            let names = list_some(sets);
+            notes.push(format!(
+                "newer data, if it is in a set that is damaged or not trusted: {names}"
+            ));
+        }
+        Ok(notes
+            .iter()
+            .map(|note| PlanImpact::Lost.describe(note))
+            .collect())
+    }
+
+    /// Returns the refusal for a cluster of which no disk and no known set has data.
     pub(super) fn refuse_without_data(&self) -> PlanResult<OperationError> {
         let catalog = self.state.all_sets()?;
         let sets = match self.known {

@@ -87,7 +87,7 @@ fn no_survivor_is_chosen_among_different_clusters() {
     let mut data = ["node1", "node2", "node3"].map(load_member);
     data[1].1.cluster = 1;
     let mut state = PlantedState::new(&cluster.cx);
-    state.plant(&["backup_sets", "controller"], SetCatalog::default());
+    state.plant(&["backup_sets", "all"], SetCatalog::default());
     for ((host, _), revision) in data.iter().zip([Some(100), Some(5), None]) {
         plant_database(&mut state, host, revision);
     }
@@ -129,7 +129,7 @@ fn a_newer_backup_replaces_only_disks_of_its_own_etcd_cluster() {
         };
         let catalog = json!({ "sets": [set], "damaged": [], "has_stores": false });
         let mut state = PlantedState::new(&cluster.cx);
-        state.plant_json(&["backup_sets", "controller"], catalog);
+        state.plant_json(&["backup_sets", "all"], catalog);
         state
     };
 
@@ -243,7 +243,10 @@ fn a_rebuild_needs_all_control_plane_machines_reachable_and_empty() {
     let mut state = plant_loss(&cluster, &[make_set(1, true)]);
     plant_machine(&mut state, "node2", "trace /etc/kubernetes/pki/ca.crt");
     let text = state.refusal(|state| choose_action(&cluster, state));
-    assert!(text.contains("no voter has usable data"), "{text}");
+    assert!(
+        text.contains("kopsrun restore etcd cluster-1 --plan"),
+        "{text}"
+    );
 
     let mut state = plant_loss(&cluster, &[make_set(1, true)]);
     state.plant_failure(&["hosts", "node3", "connection"]);

@@ -102,6 +102,7 @@ impl DisasterFacts<'_> {
             "best recovery source: the data on {}, up to revision {revision}",
             host.name
         ));
+        notes.extend(self.describe_unread_sources()?);
         Ok(RecoveryAction::FromSurvivor(
             (!all_sound).then(|| host.name.clone()),
         ))
@@ -115,8 +116,7 @@ impl DisasterFacts<'_> {
         on_disk: Option<i64>,
         notes: &mut Vec<String>,
     ) -> PlanResult<Option<String>> {
-        // Only the controller is searched, because `restore etcd` as a child run downloads nothing.
-        let sets = self.state.controller_sets()?.list_sets_of(self.known);
+        let sets = self.state.all_sets()?.list_sets_of(self.known);
         let best = choose_newest_data(&sets);
         let Some(set) = best.filter(|set| Some(set.revision) > on_disk) else {
             return Ok(None);
@@ -180,6 +180,7 @@ impl DisasterFacts<'_> {
         }
 
         notes.push(describe_source(set));
+        notes.extend(self.describe_unread_sources()?);
         Ok(Some(name.clone()))
     }
 
