@@ -1,7 +1,9 @@
 //! `kopsrun recover` chooses what loses least, one disaster after the other. Needs root and the lab.
 
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
-use crate::machines::{LOSE, TestLab};
+use crate::machines::{LOSE, TestLab, finish};
+use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -60,6 +62,43 @@ fn a_newer_set_in_a_store_beats_the_controllers() {
         .says(0, &["LOST: newer data, if it is in a store", "/unmounted"]);
     lab.kopsrun(&["recover", "--yes", &store])
         .says(0, &[&format!("To do: restore etcd {set}")]);
+    has_keys(&lab, &["a", "b"]);
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn data_that_a_lost_controller_has_moved_aside_beats_an_older_backup() {
+    let lab = TestLab::with_etcd("aside", "35");
+    lab.etcdctl("node1", &["put", "a", "in the backup"]);
+    let set = crate::disasters::proven_set(&lab);
+    lab.etcdctl("node1", &["put", "b", "in no backup"]);
+    lab.sh("node1", STOP);
+    for host in &NODES[1..3] {
+        lab.sh(host, LOSE);
+    }
+    let kept = tempfile::tempdir().expect("a directory");
+    let copy = |from: &Path, to: &Path| {
+        let copied = finish(Command::new("cp").arg("-aT").args([from, to]));
+        assert_eq!(copied.code, 0, "{copied}");
+    };
+    copy(&lab.state(), kept.path());
+    assert!(lab.kill_at(&RECOVER, ("step_succeeded", "aside", 0)));
+    // The set that was made from node1's data is lost with the controller.
+    std::fs::remove_dir_all(lab.state()).expect("removed");
+    copy(kept.path(), &lab.state());
+    // The next step may have begun.
+    lab.sh("node1", "rm -rf /var/lib/etcd/member");
+
+    lab.kopsrun(&["restore", "etcd", &set, "--plan"])
+        .says(0, &["LOST: the newer writes of moved data: node1"]);
+    let refused = lab.kopsrun(&RECOVER);
+    let text = refused.says(5, &["a restore has moved it aside"]).text();
+    let hint = text
+        .lines()
+        .find_map(|line| line.split_once("this command again: "));
+    lab.sh("node1", hint.expect("a command").1);
+
+    lab.kopsrun(&RECOVER).says(0, &["from a surviving member"]);
     has_keys(&lab, &["a", "b"]);
 }
 

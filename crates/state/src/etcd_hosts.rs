@@ -162,19 +162,31 @@ impl<'a> ClusterHost<'a> {
         self,
         member: &RestoreHost,
     ) -> PlanResult<&'a Result<StoredDatabase, String>> {
+        self.read_database(&member.data_dir, member.database_path())
+    }
+
+    /// Returns the database in one of the directories of [`Self::old_etcd_data`].
+    pub fn old_database(self, dir: &str) -> PlanResult<&'a Result<StoredDatabase, String>> {
+        self.read_database(dir, format!("{dir}/snap/db"))
+    }
+
+    fn read_database(
+        self,
+        dir: &str,
+        path: String,
+    ) -> PlanResult<&'a Result<StoredDatabase, String>> {
         // A recording would give a vaguer reason. Only a test has a database beside a recording.
-        let whole_key = ["hosts", self.name, "stored_database", &member.data_dir];
+        let whole_key = ["hosts", self.name, "stored_database", dir];
         if self.state.is_recorded() && !self.state.has_fact(&whole_key) {
             return Err(describe_omitted_database(self.name).into());
         }
 
-        let asked = member.clone();
-        let key = ["stored_database", &member.data_dir];
+        let key = ["stored_database", dir];
         self.observe_by_name(&key, async move |reader, host| {
             if reader.state.is_for_report() {
                 return Err(describe_omitted_database(host));
             }
-            stored_data::database(&reader.site, &asked).await
+            stored_data::database(&reader.site, host, &path).await
         })
     }
 

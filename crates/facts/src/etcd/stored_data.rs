@@ -74,17 +74,17 @@ pub async fn read_log<T>(
     Ok(read(&files))
 }
 
-/// Reads the member's database from a temporary copy on the controller.
+/// Reads the host's etcd database at `path` from a temporary copy on the controller.
 ///
 /// The inner error means that the database is missing or damaged. The outer error means that its
 /// state is unknown.
 pub async fn database(
     site: &ClusterSite,
-    host: &RestoreHost,
+    host: &str,
+    path: &str,
 ) -> Result<Result<StoredDatabase, String>, OperationError> {
-    let remote = site.host(&host.name).await?;
-    let path = host.database_path();
-    if remote.stat(&path).await?.is_none() {
+    let remote = site.host(host).await?;
+    if remote.stat(path).await?.is_none() {
         return Ok(Err(format!("{path} is missing")));
     }
 

@@ -210,6 +210,7 @@ impl EditedRecording {
 
         let facts = self.edit_host(host);
         facts["creation_state"] = to_fact(json!(machine));
+        facts["old_etcd_data"] = to_fact(json!([]));
         facts["missing_paths"][key] = to_fact(json!(missing));
     }
 

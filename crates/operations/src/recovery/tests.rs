@@ -130,6 +130,7 @@ fn a_newer_backup_replaces_only_disks_of_its_own_etcd_cluster() {
         let catalog = json!({ "sets": [set], "damaged": [], "has_stores": false });
         let mut state = PlantedState::new(&cluster.cx);
         state.plant_json(&["backup_sets", "all"], catalog);
+        state.plant_json(&["hosts", "node1", "old_etcd_data"], json!([]));
         state
     };
 
@@ -184,6 +185,7 @@ fn make_set(second: i64, is_verified: bool) -> ListedSet {
 fn plant_machine(state: &mut PlantedState, host: &str, lines: &str) {
     let machine = CreationState::parse(host, lines);
     state.plant(&["hosts", host, "creation_state"], machine);
+    state.plant_json(&["hosts", host, "old_etcd_data"], json!([]));
 }
 
 /// Returns a state in which all control-plane machines are empty, and only a store has the `sets`.

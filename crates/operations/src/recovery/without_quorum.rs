@@ -2,6 +2,7 @@
 //! backup set has the best data.
 
 use super::{DisasterFacts, RecoveryAction, describe_source};
+use crate::restore_etcd::newer_old_data::list_newer_old_data;
 use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::etcd::quorum::quorum;
 use kopsrun_facts::backup_catalog::ListedSet;
@@ -10,7 +11,8 @@ use kopsrun_facts::etcd::member_host::RestoreHost;
 use kopsrun_facts::etcd::stored_data::KnownMembers;
 use kopsrun_state::{PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::OperationError;
-use kopsrun_step_engine::hint::suggest_command;
+use kopsrun_step_engine::hint::{quote_value, suggest_command};
+use std::path::Path;
 
 /// Returns the set with the highest revision. Among equal ones, a verified set wins.
 pub(super) fn choose_newest_data<'a>(sets: &[&'a ListedSet]) -> Option<&'a ListedSet> {
@@ -54,6 +56,7 @@ impl DisasterFacts<'_> {
             return Ok(RecoveryAction::Restore(set));
         }
         let Some((stored, host, _)) = best else {
+            self.check_old_data(None, notes)?;
             return Err(self.refuse_without_data()?.into());
         };
 
@@ -122,6 +125,7 @@ impl DisasterFacts<'_> {
             return Ok(None);
         };
         let name = &set.name;
+        self.check_old_data(Some(set), notes)?;
 
         // If no voter has data, do not suggest `--from`: it would only refer back to `recover`.
         let offer_disks = |why: OperationError| match on_disk {
@@ -182,6 +186,35 @@ impl DisasterFacts<'_> {
         notes.push(describe_source(set));
         notes.extend(self.describe_unread_sources()?);
         Ok(Some(name.clone()))
+    }
+
+    /// Refuses if a restore has moved newer data aside than `set` has. Only the operator knows if
+    /// that data was given up, or if the restore never ended.
+    fn check_old_data(&self, set: Option<&ListedSet>, notes: &mut Vec<String>) -> PlanResult<()> {
+        let revision = set.map_or(0, |set| set.revision);
+        let all = list_newer_old_data(self.hosts, revision, self.state)?;
+        let Some(newest) = all.last().filter(|data| data.revision.is_ok()) else {
+            notes.extend(all.iter().map(ToString::to_string));
+            return Ok(());
+        };
+
+        let member = Path::new(newest.path).with_file_name("member");
+        let mut why = OperationError::new(format!(
+            "{newest}: a restore has moved it aside, and no backup set is as new"
+        ))
+        .hint(format!(
+            "to keep it, run this on {}, and then this command again: mv -T {} {}",
+            newest.host,
+            quote_value(newest.path),
+            quote_value(&member.display())
+        ))
+        .hint("if etcd has a directory of its own for its log, move that back too: it has the same suffix");
+        if let Some(set) = set {
+            let restore =
+                suggest_command("or see what the backup would lose", "kopsrun restore etcd");
+            why = why.hint(restore.value(&set.name).words("--plan"));
+        }
+        Err(why.into())
     }
 
     /// Returns true if the member is known to have no log and a database that was never written to.

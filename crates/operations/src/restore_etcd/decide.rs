@@ -5,6 +5,7 @@ use super::choose_hosts::{ChosenHosts, choose_control_plane_hosts, choose_hosts}
 use super::emptied_member::{find_emptied_revision, is_emptied_disk};
 use super::facts::{RestoreFacts, RestoreIntent};
 use super::new_address::list_silent_urls;
+use super::newer_old_data::list_newer_old_data;
 use super::restore_context::RestoreContext;
 use super::steps::node_marks::NewestObjects;
 use super::{COMMAND, INTENT, RestoreEtcdOptions, RestoreFindings, lost_nodes, plan, steps};
@@ -17,6 +18,7 @@ use kopsrun_facts::etcd::detect_quorum::LiveMember;
 use kopsrun_facts::etcd::inspect_member_machine::DataDirState;
 use kopsrun_facts::etcd::member_host::{self, RestoreHost};
 use kopsrun_state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::intents::read_intent;
@@ -208,6 +210,7 @@ impl RestoreInput<'_> {
         let mut notes = Vec::new();
         if census.quorum.is_none() {
             self.add_disk_revisions(restored_id, &mut alive, &mut notes)?;
+            notes.extend(self.describe_old_data(earlier)?);
             let revisions = alive.iter().map(|(_, revision, _)| *revision);
             let highest = revisions.max().unwrap_or_default();
 
@@ -257,6 +260,17 @@ impl RestoreInput<'_> {
             clock: now.as_second(),
         };
         Ok((facts, notes))
+    }
+
+    /// Returns a LOST note for all data that another restore has moved aside, and that the set may
+    /// lack.
+    fn describe_old_data(&self, earlier: Option<&RestoreIntent>) -> PlanResult<Vec<String>> {
+        let revision = self.manifest.summary.revision;
+        let mut all = list_newer_old_data(self.reachable, revision, self.state)?;
+        all.retain(|data| earlier.is_none_or(|own| !data.path.ends_with(&own.old_data_name())));
+        let describe =
+            |data| PlanImpact::Lost.describe(format!("the newer writes of moved data: {data}"));
+        Ok(all.iter().map(describe).collect())
     }
 
     /// Returns what is known of the data that the restore replaces.

@@ -10,6 +10,7 @@ pub(crate) mod emptied_member;
 pub(crate) mod facts;
 pub(crate) mod lost_nodes;
 mod new_address;
+pub(crate) mod newer_old_data;
 mod plan;
 mod restore_context;
 mod restored_cluster;
