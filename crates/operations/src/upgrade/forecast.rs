@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 #[derive(Clone)]
 pub struct UpgradeForecast {
-    /// The first release of the next minor version.
+    /// The first release of the next minor version, or the release of an unfinished upgrade.
     pub to: ReleaseVersion,
     /// The reason why the upgrade would be refused, if there is one.
     pub obstacle: Option<OperationError>,
@@ -31,15 +31,11 @@ pub fn forecast_upgrade(
     let mut options = UpgradeOptions::default();
     options.rolling.hosts = hosts;
     let facts = collect_facts::describe_cluster(site, &options, state)?;
-    let Some(now) = facts.nodes.iter().filter_map(|node| node.server).max() else {
+    let servers: Vec<_> = facts.nodes.iter().filter_map(|node| node.server).collect();
+    let Some(to) = choose_next_version(&servers) else {
         return Ok(None);
     };
 
-    let to = ReleaseVersion {
-        major: now.major,
-        minor: now.minor.saturating_add(1),
-        patch: 0,
-    };
     let removed_apis = check_requirements::describe_removed_apis(site, to, state);
     let mut forecast = UpgradeForecast {
         to,
@@ -65,6 +61,18 @@ pub fn forecast_upgrade(
     Ok(Some(forecast))
 }
 
+fn choose_next_version(servers: &[ReleaseVersion]) -> Option<ReleaseVersion> {
+    let newest = *servers.iter().max()?;
+    if servers.iter().any(|server| server.minor < newest.minor) {
+        return Some(newest);
+    }
+    Some(ReleaseVersion {
+        minor: newest.minor.saturating_add(1),
+        patch: 0,
+        ..newest
+    })
+}
+
 fn check_targets(
     site: &ClusterSite,
     targets: &BTreeMap<String, UpgradeTarget>,
@@ -80,4 +88,27 @@ fn check_targets(
         checks = checks.and(&add_ons::check(to, false, state));
     }
     checks.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unfinished_upgrade_comes_before_the_next_one() {
+        let choose = |servers: [&str; 2]| {
+            choose_next_version(
+                &servers.map(|text| ReleaseVersion::parse(text).expect("a version")),
+            )
+        };
+
+        assert_eq!(
+            choose(["1.33.4", "1.34.3"]),
+            ReleaseVersion::parse("1.34.3")
+        );
+        assert_eq!(
+            choose(["1.34.1", "1.34.3"]),
+            ReleaseVersion::parse("1.35.0")
+        );
+    }
 }

@@ -93,8 +93,8 @@ pub(super) fn plan(facts: &AddFacts<'_>) -> Result<String, OperationError> {
     let how = match facts.provisioner {
         NodeProvisioner::Kubeadm => "joined by kubeadm",
         NodeProvisioner::Binaries => "its binaries and settings are copied",
-        NodeProvisioner::Kubespray(_) => "installed by kubespray",
-        NodeProvisioner::Own(_) => "installed by your playbook",
+        NodeProvisioner::Kubespray(_) => "the new node is installed by kubespray",
+        NodeProvisioner::Own(_) => "the new node is installed by your playbook",
     };
     Ok(format!("template node {}: {how}", facts.template))
 }
