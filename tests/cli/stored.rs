@@ -2,15 +2,18 @@
 //! written again it is what it was. Names of types may change, names of fields and variants may not.
 
 use kopsrun::backup::manifest::SetManifest;
+use kopsrun::backup::retention::RetentionPolicy;
 use kopsrun::healing::policy::{FleetState, NodeIncident};
 use kopsrun::journal::{EventRecord, RunMeta};
 use kopsrun::operations::OperationRequest;
 use kopsrun::operations::restore_etcd::RestoreEtcdOptions;
+use kopsrun::tools::backup::schedule::JobDirectory;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 fn stored(name: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/vectors/stored");
@@ -40,6 +43,40 @@ fn records_of_runs() {
 #[test]
 fn manifests_of_backup_sets() {
     stays::<SetManifest>(&stored("manifest.json"));
+}
+
+#[test]
+fn backup_jobs() {
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/vectors/stored/jobs");
+    let jobs = JobDirectory(stored).list().expect("they are read");
+    assert_eq!(jobs.len(), 2);
+    let dir = tempfile::tempdir().expect("a directory");
+    let copies = JobDirectory(dir.path().to_owned());
+
+    for job in jobs {
+        let prune = job.prune.as_ref().expect("it prunes");
+        let keep = prune.iter().find_map(|word| word.strip_prefix("--keep="));
+        let keep = keep.expect("a policy").parse::<RetentionPolicy>();
+        assert_eq!(keep, "last=4,daily=14,weekly=8,monthly=12".parse());
+
+        // The parser stops at the first option that it doesn't know.
+        for words in [&job.create, job.drill.as_ref().expect("it drills"), prune] {
+            let mut kopsrun = Command::new(env!("CARGO_BIN_EXE_kopsrun"));
+            let output = kopsrun
+                .args(words)
+                .arg("--help")
+                .output()
+                .expect("it starts");
+            assert!(output.status.success(), "{words:?}: {output:?}");
+        }
+
+        copies.write(&job).expect("written");
+        assert_eq!(copies.read(&job.name).expect("read"), job);
+    }
+
+    fs::write(dir.path().join("later.json"), r#"{"version": 2}"#).expect("written");
+    let refusal = copies.read("later").expect_err("an unknown version");
+    assert!(refusal.to_string().contains("a newer kopsrun"), "{refusal}");
 }
 
 #[test]

@@ -6,6 +6,7 @@
 mod cron;
 mod kubernetes;
 mod overview;
+mod stored_job;
 mod timing;
 mod units;
 
@@ -155,15 +156,12 @@ impl JobDirectory {
     }
 
     pub fn write(&self, job: &ScheduledJob) -> io::Result<()> {
-        self.put(
-            &self.path(&job.name, "json"),
-            &serde_json::to_vec_pretty(job)?,
-        )
+        self.put(&self.path(&job.name, "json"), &stored_job::encode(job)?)
     }
 
     pub fn read(&self, name: &str) -> io::Result<ScheduledJob> {
         let path = self.path(name, "json");
-        let job = fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?));
+        let job = fs::read(&path).and_then(|text| stored_job::decode(&text));
         job.map_err(|why| io::Error::new(why.kind(), format!("{}: {why}", path.display())))
     }
 

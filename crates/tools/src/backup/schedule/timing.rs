@@ -13,7 +13,7 @@ pub struct CalendarTiming {
     /// The value of `RandomizedDelaySec=`, in seconds. It keeps many controllers from starting at
     /// the same moment.
     pub jitter: u64,
-    /// The five time fields of a crontab line.
+    /// The five time fields of a crontab line. Empty in an old job that has only a calendar.
     pub cron: String,
 }
 
