@@ -187,3 +187,18 @@ async fn an_operation_follows_the_release_that_its_playbook_requires() {
     let summary = runner::run(&request, hosts, Arc::new(RecordedEvents::default())).await;
     assert_eq!(summary.expect("it runs").exit_code, 0);
 }
+
+#[tokio::test]
+async fn a_failure_that_no_log_hides_is_not_left_blank() {
+    let play = "- {hosts: all, gather_facts: false, tasks: [{name: Download, fail: {msg: sesame}, no_log: true}]}";
+    let case = case(&[("site.yml", play)]);
+    let mut cluster = TestCluster::with_inventory("node1 ansible_connection=local\n");
+    cluster.cx.site.connect = Arc::new(LocalTransport::default());
+    let playbook = case.path().join("site.yml");
+    let request = tagged_playbook::request(&cluster.cx.site, playbook, "node1", IndexMap::new());
+
+    let played = tagged_playbook::play_installer(&cluster.cx, &request, "node1", "it").await;
+
+    let why = played.expect_err("it fails").message;
+    assert_eq!(why, "node1: 'Download': no_log hides the reason");
+}

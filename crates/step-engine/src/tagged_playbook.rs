@@ -306,6 +306,9 @@ pub fn describe_faults(error: &PlayError) -> OperationError {
     failure
 }
 
+/// The reason that is given for a failed task with `no_log`.
+pub const HIDDEN_REASON: &str = "no_log hides the reason";
+
 /// An event sink that passes events on to the run, and remembers the failures among them.
 struct FailureWatch {
     run: Arc<RecordedRun>,
@@ -391,11 +394,14 @@ impl FailureWatch {
             host,
             task,
             status: TaskStatus::Failed | TaskStatus::Unreachable,
+            result,
             message,
             ..
         } = event
         {
-            let why = message.clone().unwrap_or_default();
+            let is_hidden = result.get("censored").is_some();
+            let hidden = is_hidden.then(|| HIDDEN_REASON.to_owned());
+            let why = message.clone().or(hidden).unwrap_or_default();
             self.failed
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)

@@ -182,7 +182,7 @@ fn workers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), OperationEr
             "the API server on {} runs v{server}, and the kubelet on {} must not be newer",
             control_plane.name, worker.name
         ))
-        .hint("upgrade the control-plane nodes first; without --limit, kopsrun does that")),
+        .hint("upgrade all control-plane nodes first; a dead one must be repaired or replaced for that")),
     }
 }
 

@@ -83,7 +83,11 @@ impl KubesprayCheckout {
             skip_tags: &["bootstrap_os", "bootstrap-os"],
             ..KubesprayRun::default()
         };
-        self.play(cx, version, downloads).await
+        self.play(cx, version, downloads).await.map_err(|why| {
+            let advice = "to see the reason, with any password in a URL, set `unsafe_show_logs: true` in the inventory";
+            let is_hidden = why.message.contains(tagged_playbook::HIDDEN_REASON);
+            why.hints(is_hidden.then_some(advice))
+        })
     }
 
     /// Upgrades the etcd member of a staged host.
