@@ -323,10 +323,9 @@ pub(super) fn list_as(directory: &SetDirectory, origin: &Path) -> Result<SetList
     for entry in entries {
         let dir = entry.map_err(BackupError::io(root))?.path();
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
-        let named = KINDS
-            .iter()
-            .any(|kind| name.starts_with(&format!("{kind}-")));
-        if name.starts_with('.') || !(named && dir.is_dir() || dir.join(MANIFEST).exists()) {
+        if name.starts_with('.')
+            || !(is_named_like_set(&name) && dir.is_dir() || dir.join(MANIFEST).exists())
+        {
             continue;
         }
         match load_as(directory, &name, origin) {
@@ -338,6 +337,12 @@ pub(super) fn list_as(directory: &SetDirectory, origin: &Path) -> Result<SetList
     listing.sets.sort_by_key(|s| s.manifest.taken);
     listing.damaged.sort_by(|a, b| a.0.cmp(&b.0));
     Ok(listing)
+}
+
+pub(super) fn is_named_like_set(name: &str) -> bool {
+    KINDS
+        .iter()
+        .any(|kind| name.starts_with(&format!("{kind}-")))
 }
 
 /// Loads the set with this name.

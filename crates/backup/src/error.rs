@@ -27,7 +27,7 @@ pub enum BackupError {
     Store {
         store: String,
         reason: String,
-        /// True if the store rejected the credentials.
+        /// True if S3 rejected the credentials.
         denied: bool,
     },
     #[error(transparent)]
@@ -53,7 +53,7 @@ impl BackupError {
         let store = store.name().to_owned();
         move |error| Self::Store {
             store: store.clone(),
-            denied: error.kind() == io::ErrorKind::PermissionDenied,
+            denied: store.starts_with("s3://") && error.kind() == io::ErrorKind::PermissionDenied,
             reason: error.to_string(),
         }
     }

@@ -7,6 +7,7 @@ use bucket::BucketServer;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use std::fs;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -130,6 +131,38 @@ fn buckets_hold_copies_that_are_proven() {
     one_store_that_fails_keeps_the_other_copies(&here);
     a_bucket_with_object_lock_takes_sets(&here);
     a_refusal_to_remove_is_told(&here);
+}
+
+#[test]
+fn only_an_unreadable_set_makes_a_directory_store_unreadable() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let list_with = |folder: &str| {
+        let mut builder = fs::DirBuilder::new();
+        builder
+            .recursive(true)
+            .create(dir.path().join("store"))
+            .expect("made");
+        builder
+            .mode(0o0)
+            .create(dir.path().join("store").join(folder))
+            .expect("made");
+        let mut command = Command::new("setpriv");
+        if rustix::process::geteuid().is_root() {
+            command.arg("--bounding-set=-dac_override,-dac_read_search");
+        }
+        command.args([env!("CARGO_BIN_EXE_kopsrun"), "backup", "list", "--store"]);
+        command.arg(dir.path().join("store"));
+        command
+            .env_clear()
+            .env("PATH", "/usr/bin:/bin")
+            .env("HOME", dir.path());
+        command.output().expect("setpriv")
+    };
+
+    let listed = list_with("lost+found");
+    assert_eq!(listed.status.code(), Some(0), "{listed:?}");
+    let listed = list_with(SET);
+    assert_eq!(listed.status.code(), Some(2), "{listed:?}");
 }
 
 fn what_is_wrong_is_told_by_its_name(here: &BackupController<'_>) {

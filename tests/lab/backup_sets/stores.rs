@@ -8,7 +8,7 @@ use std::fs;
 pub(super) fn copies_lie_on_a_disk_and_on_another_host(lab: &TestLab) {
     const BOX: &str = "sftp://box/~/sets";
     let account = "printf 'Match User ops\n  ForceCommand internal-sftp\n' >/etc/ssh/sshd_config.d/box.conf; \
-        systemctl reload ssh; install -d -o ops /home/ops/sets";
+        systemctl reload ssh; install -d -o ops /home/ops/sets; mkdir -m 700 /home/ops/sets/lost+found";
     lab.sh("node3", account);
     let disk = lab.home().join("disk");
     fs::create_dir(&disk).expect("made");

@@ -2,7 +2,7 @@
 //!
 //! Anyone with write access can create links there, so no link below the store's directory is followed.
 
-use super::{BackupStore, StoreReader, StoredObject, TransferBegun};
+use super::{BackupStore, StoreReader, StoredObject, TransferBegun, skip_foreign};
 use futures::future::BoxFuture;
 use kopsrun_safe_types::foreign::JoinName;
 use rustix::fs::{AtFlags, Mode, OFlags};
@@ -122,7 +122,8 @@ impl BackupStore for DirectoryStore {
             for entry in fs::read_dir(&self.root)? {
                 let entry = entry?;
                 if entry.file_type()?.is_dir() {
-                    self.files(&entry.file_name().to_string_lossy(), &mut found)?;
+                    let folder = entry.file_name().to_string_lossy().into_owned();
+                    skip_foreign(&folder, self.files(&folder, &mut found))?;
                 }
             }
             Ok(found)

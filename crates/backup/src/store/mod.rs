@@ -18,6 +18,7 @@ pub use repair::repair;
 pub use s3::{BucketSettings, S3Store};
 pub use sftp::SftpStore;
 
+use crate::backup_set::is_named_like_set;
 use futures::future::BoxFuture;
 use kopsrun_safe_types::foreign::FileName;
 use std::io;
@@ -92,4 +93,14 @@ pub trait BackupStore: Send + Sync {
 /// to another directory is not.
 fn is_plain(name: &str) -> bool {
     FileName::new(name).is_some()
+}
+
+/// Ignores a folder of a store that may not be read and is no set, such as `lost+found`.
+fn skip_foreign<T: Default>(folder: &str, listed: io::Result<T>) -> io::Result<T> {
+    match listed {
+        Err(e) if e.kind() == io::ErrorKind::PermissionDenied && !is_named_like_set(folder) => {
+            Ok(T::default())
+        }
+        listed => listed,
+    }
 }

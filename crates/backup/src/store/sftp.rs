@@ -2,7 +2,7 @@
 //!
 //! It uses SFTP instead of the agent, because backup accounts often have no shell, or are on appliances.
 
-use super::{BackupStore, StoreReader, StoredObject, TransferBegun};
+use super::{BackupStore, StoreReader, StoredObject, TransferBegun, skip_foreign};
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use kopsrun_connection::HostLink;
@@ -117,8 +117,8 @@ impl SftpStore {
                     },
                 );
             }
-            let private = session.set_metadata(&dir, mode(0o700)).await;
-            private.map_err(|error| to_io_error(&dir, error))?;
+            // Some servers refuse this. Each file is created private all the same.
+            let _refused = session.set_metadata(&dir, mode(0o700)).await;
         }
 
         let part = self.path(&[set, &format!(".{file}.part")]);
@@ -150,7 +150,13 @@ fn to_io_error(path: &str, error: Error) -> io::Error {
         Error::Status(status) => status.error_message.clone(),
         other => other.to_string(),
     };
-    io::Error::new(io::Error::from(error).kind(), format!("{path}: {why}"))
+    let kind = match error {
+        Error::Status(status) if status.status_code == StatusCode::PermissionDenied => {
+            io::ErrorKind::PermissionDenied
+        }
+        other => io::Error::from(other).kind(),
+    };
+    io::Error::new(kind, format!("{path}: {why}"))
 }
 
 /// Turns the error "no such file" into `None`.
@@ -177,7 +183,10 @@ impl BackupStore for SftpStore {
                 return self.files(set).await;
             }
             let sets = self.sets().await?;
-            let folders: Vec<_> = sets.iter().map(|set| self.files(set)).collect();
+            let folders: Vec<_> = sets
+                .iter()
+                .map(|set| async move { skip_foreign(set, self.files(set).await) })
+                .collect();
             let all: Vec<Vec<StoredObject>> = stream::iter(folders)
                 .buffered(FOLDERS_AT_ONCE)
                 .try_collect()
