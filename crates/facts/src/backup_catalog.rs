@@ -11,6 +11,8 @@ use kopsrun_backup::{
 };
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::BackupLocations;
+use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
+use kopsrun_step_engine::wording::list_some;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -159,6 +161,22 @@ impl SetCatalog {
             store_failures,
             unusable_in_stores: unusable.map(|(name, _)| name.clone()).collect(),
         }
+    }
+
+    /// Returns the hints about the sets in stores that can't be used, if there are any.
+    pub fn describe_unusable_sets(&self) -> Vec<OperatorHint> {
+        let mut hints = Vec::new();
+        if !self.unusable_in_stores.is_empty() {
+            hints.push(OperatorHint::from(format!(
+            "these sets in stores are damaged, or signed with a key that this controller doesn't trust: {}",
+            list_some(&self.unusable_in_stores)
+        )));
+            hints.push(suggest_command(
+                "trust the old controller's key, with the fingerprint from your own notes",
+                "kopsrun backup trust KEY",
+            ));
+        }
+        hints
     }
 
     /// Returns true if the set of this name has passed a restore drill.

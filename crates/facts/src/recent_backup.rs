@@ -60,6 +60,7 @@ pub fn require_recent(
     for failure in &catalog.store_failures {
         refusal = refusal.hint(format!("there may be newer backup sets: {failure}"));
     }
+    refusal = refusal.hints(catalog.describe_unusable_sets());
     refusal = match sets.last() {
         Some(set) if is_recent(set, limit, now) => refusal.hint(
             suggest_command(

@@ -127,17 +127,7 @@ fn describe_stores(catalog: &SetCatalog) -> Vec<OperatorHint> {
     let mut hints: Vec<_> = failures
         .map(|why| OperatorHint::from(format!("a store can't be listed: {}", why.message)))
         .collect();
-
-    if !catalog.unusable_in_stores.is_empty() {
-        hints.push(OperatorHint::from(format!(
-            "these sets in stores are damaged, or signed with a key that this controller doesn't trust: {}",
-            list_some(&catalog.unusable_in_stores)
-        )));
-        hints.push(suggest_command(
-            "trust the old controller's key, with the fingerprint from your own notes",
-            "kopsrun backup trust KEY",
-        ));
-    }
+    hints.extend(catalog.describe_unusable_sets());
     hints
 }
 
