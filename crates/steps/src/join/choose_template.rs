@@ -395,9 +395,11 @@ impl NodeComparison<'_> {
 
         let mut notes = Vec::new();
         if self.nodes.len() > 1 && !choice.programs.is_empty() {
-            let versions = peers
-                .iter()
-                .map(|index| self.nodes[*index].version.as_str());
+            // The only node of its role is compared with those of the other role.
+            let others = (0..self.nodes.len()).filter(|index| {
+                *index != choice.index && (peers.is_empty() || peers.contains(index))
+            });
+            let versions = others.map(|index| self.nodes[index].version.as_str());
             notes.push(describe_lone_programs(
                 name,
                 &template.version,

@@ -67,8 +67,12 @@ pub fn decide(
     let wanted = BundleVersion::Preferred(&version);
     let bundles = BundleSupply::find(cx, &inspected, wanted, state)?;
     let old_version = before.map_or("", |before| &before.version);
-    let first_notes = vec![how, describe_version(old_version, &version)];
-    let mut notes = [first_notes, chosen.notes, bundles.notes()].concat();
+    let mut notes = vec![how, describe_version(old_version, &version)];
+    // kubespray copies nothing from the template.
+    if !matches!(provisioner, NodeProvisioner::Kubespray(_)) {
+        notes.extend(chosen.notes);
+    }
+    notes.extend(bundles.notes());
     let mut annotations = BTreeMap::new();
     if let Some(before) = before {
         notes.extend(before.inherited.describe(&before.node));
