@@ -414,12 +414,31 @@ fn no_intact_file_is_lost_to_a_damaged_copy(server: &BucketServer) {
         assert!(read(dir, "snapshot.db") == b"x" && read(dir, "node1.tar") == archive);
     }
 
+    // A manifest is repaired too, and the files beside a missing one still count.
+    let manifest = read(&own, "manifest.json");
+    for (dir, other) in [(&own, &stored), (&stored, &own)] {
+        fs::write(dir.join("manifest.json"), "{").expect("written");
+        here.says(&copy, 0, &[]);
+        assert!(read(dir, "manifest.json") == manifest && read(other, "manifest.json") == manifest);
+    }
+    fs::remove_file(stored.join("manifest.json")).expect("removed");
+    fs::write(own.join("snapshot.db"), "y").expect("written");
+    here.says(&copy, 0, &["was repaired from"]);
+
+    // Another controller has drilled the set.
+    fs::write(stored.join("verified.json"), "{}").expect("written");
+    here.says(&copy, 0, &["already in"]);
+    assert!(stored.join("verified.json").exists());
+
     // No copy of the archive is left. The store's snapshot may still be the only one.
     for dir in [&own, &stored] {
         fs::write(dir.join("node1.tar"), "y").expect("written");
     }
     here.says(&copy, 2, &["can't be repaired", "NOT COPIED"]);
-    assert!(read(&stored, "snapshot.db") == b"x" && stored.join("manifest.json").exists());
+    assert!(read(&stored, "snapshot.db") == b"x");
+    fs::remove_file(stored.join("manifest.json")).expect("it is still there");
+    here.says(&copy, 2, &["NOT COPIED"]);
+    assert!(read(&stored, "snapshot.db") == b"x");
 }
 
 fn a_network_that_breaks_delays_a_copy_only(here: &BackupController<'_>) {

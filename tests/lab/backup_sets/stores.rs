@@ -104,7 +104,10 @@ pub(super) fn copies_lie_on_a_disk_and_on_another_host(lab: &TestLab) {
             &format!("removed {set} from {disk}"),
         ],
     );
-    assert_eq!(lab.sh("node3", "ls -A /home/ops/sets"), new);
+    assert_eq!(
+        lab.sh("node3", "ls -A /home/ops/sets"),
+        format!("{new}\nlost+found")
+    );
 
     // A job in a container has a new home directory each time.
     fs::remove_dir_all(lab.state().join("backup-key")).expect("removed");

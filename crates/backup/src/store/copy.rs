@@ -2,7 +2,7 @@
 
 use super::pending_transfer::{self, TransferNote};
 use super::remote_sets::{self, read_small_file};
-use super::{BackupStore, is_plain};
+use super::{BackupStore, StoredObject, is_plain, repair};
 use crate::backup_set::{BackupSet, MANIFEST, open_regular, parse_manifest, prepare_private};
 use crate::compress::StreamDigest;
 use crate::error::BackupError;
@@ -13,6 +13,7 @@ use crate::{encryption, verification};
 use futures::{StreamExt, TryStreamExt, stream};
 use kopsrun_journal::EventSink;
 use kopsrun_safe_types::foreign::JoinName;
+use serde::de::IgnoredAny;
 use sha2::{Digest, Sha256};
 use std::fs;
 use std::io;
@@ -60,20 +61,7 @@ pub async fn copy(
     let stored_files = store.list(Some(name)).await.map_err(&failed)?;
     let mut copied = CopyOutcome::New;
     let mut files = set.manifest.files();
-    if stored_files.iter().any(|object| object.file == MANIFEST) {
-        if read_small_file(store, name, MANIFEST)
-            .await
-            .map_err(&failed)?
-            != text
-        {
-            return Err(BackupError::Refused {
-                message: format!(
-                    "{}: a different set named {name} already exists",
-                    store.name()
-                ),
-                hints: vec!["use a separate folder in the store for each cluster".to_owned()],
-            });
-        }
+    if has_manifest(store, name, &stored_files, &text).await? {
         let damaged = remote_sets::find_damaged(store, set).await;
         files = damaged
             .map_err(&failed)?
@@ -85,6 +73,12 @@ pub async fn copy(
         } else {
             CopyOutcome::Mended
         };
+    } else if !stored_files.is_empty()
+        && let Some((file, reason)) = repair::find_damaged_here(set).await?.pop()
+    {
+        // The store's files will be overwritten, or removed if the upload fails.
+        let path = set.dir.entry(&file.name);
+        return Err(BackupError::Damaged { path, reason });
     }
 
     // Only damaged files are replaced: the store may have the last intact copy of any other.
@@ -109,8 +103,39 @@ pub async fn copy(
     if copied != CopyOutcome::New && !stored_files.iter().any(|object| object.file == signature) {
         upload_signature(store, name, MANIFEST, &text, signer).await?;
     }
-    remote_sets::sync_verification(set, store).await?;
+    // The store may have the only verification. Just a failed drill takes that away.
+    if set.read_verification().is_some() {
+        remote_sets::sync_verification(set, store).await?;
+    }
     Ok(copied)
+}
+
+/// Returns true if the store has the manifest `text`, and false if its own is missing or no JSON.
+/// Refuses any other.
+async fn has_manifest(
+    store: &dyn BackupStore,
+    name: &str,
+    files: &[StoredObject],
+    text: &[u8],
+) -> Result<bool, BackupError> {
+    if files.iter().all(|object| object.file != MANIFEST) {
+        return Ok(false);
+    }
+    let stored = read_small_file(store, name, MANIFEST).await;
+    let stored = stored.map_err(BackupError::store(store))?;
+    if stored == text || serde_json::from_slice::<IgnoredAny>(&stored).is_err() {
+        return Ok(stored == text);
+    }
+    Err(BackupError::Refused {
+        message: format!(
+            "{}: a different set named {name} already exists",
+            store.name()
+        ),
+        hints: vec![
+            "use a separate folder in the store for each cluster".to_owned(),
+            format!("if the store's {name}/{MANIFEST} is only damaged, delete it"),
+        ],
+    })
 }
 
 /// Uploads these files of the set, and reads them back.

@@ -14,7 +14,7 @@ pub use copy::{CopyOutcome, copy};
 pub use directory::DirectoryStore;
 pub use location::StoreLocation;
 pub use remote_sets::{check, contains, download, list_sets, manifest, remove, sync_verification};
-pub use repair::repair;
+pub use repair::{repair, repair_manifest};
 pub use s3::{BucketSettings, S3Store};
 pub use sftp::SftpStore;
 

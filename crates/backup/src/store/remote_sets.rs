@@ -231,16 +231,7 @@ pub async fn download(
 
     let new_set = IncompleteSet::with_name(here, name)?;
     let signer = &here.signer;
-    let manifest = read_small_file(store, name, MANIFEST)
-        .await
-        .map_err(&failed)?;
-    let signature = if_there(read_small_file(store, name, &sign::signature_file(MANIFEST)).await)
-        .map_err(&failed)?;
-    if let Some(doubt) = signer.check_signature(name, &manifest, signature.as_deref())? {
-        return Err(doubt.error(name, store.name()));
-    }
-    signer.write_signed(&new_set.part, MANIFEST, &manifest)?;
-    let manifest = parse_manifest(&manifest, name, Path::new(store.name()))?;
+    let manifest = download_manifest(store, name, signer, &new_set.part).await?;
 
     let files = manifest.files();
     let sizes = store.list(Some(name)).await.map_err(&failed)?;
@@ -256,6 +247,28 @@ pub async fn download(
     download_verification(store, name, signer, &new_set.part).await?;
 
     new_set.publish(manifest)
+}
+
+/// Copies the store's manifest of a set into `dir`. Fails unless it has a trusted signature.
+pub(super) async fn download_manifest(
+    store: &dyn BackupStore,
+    name: &str,
+    signer: &SetSigner,
+    dir: &Path,
+) -> Result<SetManifest, BackupError> {
+    let failed = BackupError::store(store);
+    let text = read_small_file(store, name, MANIFEST)
+        .await
+        .map_err(&failed)?;
+    let signature = if_there(read_small_file(store, name, &sign::signature_file(MANIFEST)).await)
+        .map_err(&failed)?;
+    if let Some(doubt) = signer.check_signature(name, &text, signature.as_deref())? {
+        return Err(doubt.error(name, store.name()));
+    }
+
+    let manifest = parse_manifest(&text, name, Path::new(store.name()))?;
+    signer.write_signed(dir, MANIFEST, &text)?;
+    Ok(manifest)
 }
 
 /// Downloads one file of a set to the new file `path`, and fails if it differs from the manifest.

@@ -1,10 +1,12 @@
 //! Replaces the damaged files of a set on the controller by intact ones from the stores.
 
-use super::remote_sets::{contains, download_file, download_verification, find_damaged};
+use super::copy::OnDisk;
+use super::remote_sets::{download_file, download_manifest, download_verification, find_damaged};
 use super::{BackupStore, DirectoryStore};
-use crate::UnpackDirectory;
-use crate::backup_set::BackupSet;
+use crate::backup_set::{BackupSet, MANIFEST, UnpackDirectory, load};
 use crate::error::BackupError;
+use crate::set_directory::SetDirectory;
+use crate::verification;
 use kopsrun_journal::EventSink;
 use kopsrun_safe_types::foreign::JoinName;
 use std::sync::Arc;
@@ -23,50 +25,82 @@ pub async fn repair(
         return Ok(());
     }
     let name = &set.manifest.set;
-    let here = DirectoryStore::new(set.directory.path.clone());
-    let damaged = find_damaged(&here, set).await;
-    let mut damaged = damaged.map_err(BackupError::io(&set.dir))?;
+    let damaged = find_damaged_here(set).await?;
+    let mut is_intact = true;
+    for (file, why) in &damaged {
+        let what = format!("{name}/{} is damaged on the controller ({why})", file.name);
+        is_intact &= try_stores(stores, &what, sink, |store| replace_file(set, file, store)).await;
+    }
 
-    for store in stores.iter().map(Arc::as_ref) {
-        if damaged.is_empty() {
-            break;
-        }
-        let result = async {
-            if !contains(store, name).await? {
-                return Ok(());
-            }
-            let scratch = UnpackDirectory::create_in(&set.directory.path, ".open-")?;
-            for (file, why) in std::mem::take(&mut damaged) {
-                let replaced = async {
-                    let new = scratch.path().entry(&file.name);
-                    download_file(store, &set.manifest, &file, &new, None).await?;
-                    let path = set.dir.entry(&file.name);
-                    std::fs::rename(&new, &path).map_err(BackupError::io(&path))
-                };
-                let damage = format!("{name}/{} is damaged on the controller ({why})", file.name);
-                match replaced.await {
-                    Ok(()) => sink.warn(
-                        None,
-                        format!("{damage}, and was repaired from {}", store.name()),
-                    ),
-                    Err(error) => {
-                        sink.warn(None, format!("{damage}, and can't be repaired: {error}"));
-                        damaged.push((file, why));
-                    }
-                }
-            }
-            // The damage may have cost the set its verification.
-            if damaged.is_empty() {
-                download_verification(store, name, &set.directory.signer, &set.dir).await?;
-            }
-            Ok::<_, BackupError>(())
-        };
-        if let Err(error) = result.await {
-            sink.warn(
-                None,
-                format!("{name} is damaged on the controller, and a store can't be read: {error}"),
-            );
+    // The verification may be damaged itself, or revoked because of the damage.
+    let was_verified = !damaged.is_empty() || set.dir.entry(verification::FILE).exists();
+    for store in stores.iter().filter(|_| is_intact && was_verified) {
+        if set.read_verification().is_none() {
+            let signer = &set.directory.signer;
+            let _stays_unverified =
+                download_verification(store.as_ref(), name, signer, &set.dir).await;
         }
     }
     Ok(())
+}
+
+/// Replaces the unusable manifest of the controller's set `name` by a trusted one from a store.
+/// Returns `None` if no store has one.
+pub async fn repair_manifest(
+    here: &SetDirectory,
+    name: &str,
+    stores: &[Arc<dyn BackupStore>],
+    sink: &dyn EventSink,
+) -> Option<BackupSet> {
+    let dir = &here.path.entry(name);
+    let what = format!("{name}/{MANIFEST} can't be used on the controller");
+    let download = |store| async move {
+        download_manifest(store, name, &here.signer, dir)
+            .await
+            .map(drop)
+    };
+    let is_repaired = try_stores(stores, &what, sink, download).await;
+    is_repaired.then(|| load(here, name).ok())?
+}
+
+pub(super) async fn find_damaged_here(
+    set: &BackupSet,
+) -> Result<Vec<(OnDisk, String)>, BackupError> {
+    let here = DirectoryStore::new(set.directory.path.clone());
+    let damaged = find_damaged(&here, set).await;
+    damaged.map_err(BackupError::io(&set.dir))
+}
+
+/// Tries to repair `what` from one store after the other. Returns true if that has worked.
+async fn try_stores<'a, F: Future<Output = Result<(), BackupError>>>(
+    stores: &'a [Arc<dyn BackupStore>],
+    what: &str,
+    sink: &dyn EventSink,
+    attempt: impl Fn(&'a dyn BackupStore) -> F,
+) -> bool {
+    for store in stores {
+        match attempt(store.as_ref()).await {
+            Ok(()) => {
+                sink.warn(
+                    None,
+                    format!("{what}, and was repaired from {}", store.name()),
+                );
+                return true;
+            }
+            Err(error) => sink.warn(None, format!("{what}, and can't be repaired: {error}")),
+        }
+    }
+    false
+}
+
+async fn replace_file(
+    set: &BackupSet,
+    file: &OnDisk,
+    store: &dyn BackupStore,
+) -> Result<(), BackupError> {
+    let scratch = UnpackDirectory::create_in(&set.directory.path, ".open-")?;
+    let new = scratch.path().entry(&file.name);
+    download_file(store, &set.manifest, file, &new, None).await?;
+    let path = set.dir.entry(&file.name);
+    std::fs::rename(&new, &path).map_err(BackupError::io(&path))
 }

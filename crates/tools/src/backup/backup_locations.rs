@@ -72,15 +72,13 @@ pub async fn find_set(
     sink: &dyn EventSink,
 ) -> Result<Option<BackupSet>, OperationError> {
     let SetListing { sets, damaged } = kopsrun_backup::list(&places.here)?;
+    let mut found = sets.into_iter().find(|set| set.manifest.set == name);
     if let Some((_, error)) = damaged.into_iter().find(|(set, _)| set == name) {
-        let failure = OperationError::new(format!("the backup set {name} can't be used: {error}"));
-        return Err(if places.stores.is_empty() {
-            failure
-        } else {
-            failure.hint("a store may have an intact copy: move the damaged set away, then run this command again")
-        });
+        let repaired = store::repair_manifest(&places.here, name, &places.stores, sink).await;
+        let why = format!("the backup set {name} can't be used: {error}");
+        found = Some(repaired.ok_or_else(|| OperationError::new(why))?);
     }
-    if let Some(set) = sets.into_iter().find(|set| set.manifest.set == name) {
+    if let Some(set) = found {
         store::repair(&set, &places.stores, sink).await?;
         return Ok(Some(set));
     }
@@ -275,7 +273,7 @@ fn describe_missing_latest(closed: &[OperationError], has_other_sets: bool) -> O
 }
 
 /// Downloads the set that a restore needs: the set `name`, or else the newest with files of `node`.
-/// A set whose manifest on the controller is damaged is left as it is.
+/// A manifest on the controller that no store can repair is no error here.
 pub async fn fetch(
     site: &ClusterSite,
     name: Option<&str>,
@@ -299,12 +297,13 @@ async fn download_unless_unusable(
     name: &str,
     sink: &dyn EventSink,
 ) -> Result<(), OperationError> {
+    let found = find_set(places, name, sink).await;
+    // The restore says why it can't use such a set.
     let damaged = kopsrun_backup::list(&places.here)?.damaged;
     if damaged.iter().any(|(set, _)| set == name) {
-        Ok(())
-    } else {
-        find_set(places, name, sink).await.map(drop)
+        return Ok(());
     }
+    found.map(drop)
 }
 
 /// Writes the set's verification status to all stores that have the set, because the status holds
@@ -319,8 +318,13 @@ pub async fn sync_verification(places: &BackupLocations, set: &BackupSet, sink: 
         .into_iter()
         .filter_map(Result::err)
     {
+        let verb = if set.read_verification().is_some() {
+            "copy"
+        } else {
+            "drill"
+        };
         sink.warn(None, format!(
-                "the verification status could not be written to a store: {why}; when the store works again: kopsrun backup copy {}",
+                "the verification status could not be written to a store: {why}; when the store works again: kopsrun backup {verb} {}",
                 set.manifest.set
             ));
     }
