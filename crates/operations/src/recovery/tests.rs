@@ -301,3 +301,38 @@ fn an_old_server_overrules_a_rebuild_that_has_only_set_marks() {
     // The last step removes the mark of the first machine last.
     assert!(!is_back(&format!("{MARK}\n{NODE}"), NODE));
 }
+
+#[test]
+fn no_survivor_is_chosen_while_newer_data_lies_aside() {
+    const ASIDE: &str = "/var/lib/etcd/member.before-1";
+    let cluster = TestCluster::new();
+    let hosts = ["node1".to_owned()];
+    let survivor = load_member("node3");
+    let plant = |revision| {
+        let mut state = PlantedState::new(&cluster.cx);
+        state.plant(&["backup_sets", "all"], SetCatalog::default());
+        state.plant_json(&["hosts", "node1", "old_etcd_data"], json!([[ASIDE, 1]]));
+        plant_database(&mut state, &survivor.0, Some(100));
+        let mut aside = load_member("node1").0;
+        ASIDE.clone_into(&mut aside.data_dir);
+        plant_database(&mut state, &aside, Some(revision));
+        state
+    };
+    let choose = |state: &ClusterState| {
+        let mut facts = make_facts(&cluster, state);
+        facts.hosts = &hosts;
+        facts.data = vec![survivor.clone()];
+        facts.without_quorum(&[], &mut Vec::new())
+    };
+
+    assert_eq!(
+        plant(100).result(choose),
+        RecoveryAction::FromSurvivor(None)
+    );
+    let text = plant(101).refusal(choose);
+    assert!(
+        text.contains(&format!("mv -T {ASIDE} /var/lib/etcd/member;")),
+        "{text}"
+    );
+    assert!(text.contains("recover --from node3"), "{text}");
+}

@@ -11,7 +11,7 @@ use kopsrun_facts::etcd::member_host::RestoreHost;
 use kopsrun_facts::etcd::stored_data::KnownMembers;
 use kopsrun_state::{PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::OperationError;
-use kopsrun_step_engine::hint::{quote_value, suggest_command};
+use kopsrun_step_engine::hint::{OperatorHint, quote_value, suggest_command};
 use std::path::Path;
 
 /// Returns the set with the highest revision. Among equal ones, a verified set wins.
@@ -56,8 +56,9 @@ impl DisasterFacts<'_> {
             return Ok(RecoveryAction::Restore(set));
         }
         let Some((stored, host, _)) = best else {
-            self.check_old_data(None, notes)?;
-            return Err(self.refuse_without_data()?.into());
+            let why = self.refuse_without_data()?;
+            self.check_old_data(0, &why.hints, notes)?;
+            return Err(why.into());
         };
 
         let voters = known.voters();
@@ -101,6 +102,8 @@ impl DisasterFacts<'_> {
             }
         }
 
+        let keep = suggest_command("or use the older data", "kopsrun recover --from");
+        self.check_old_data(revision, &[keep.value(&host.name).words("--plan")], notes)?;
         notes.push(format!(
             "best recovery source: the data on {}, up to revision {revision}",
             host.name
@@ -125,7 +128,8 @@ impl DisasterFacts<'_> {
             return Ok(None);
         };
         let name = &set.name;
-        self.check_old_data(Some(set), notes)?;
+        let restore = suggest_command("or see what the backup would lose", "kopsrun restore etcd");
+        self.check_old_data(set.revision, &[restore.value(name).words("--plan")], notes)?;
 
         // If no voter has data, do not suggest `--from`: it would only refer back to `recover`.
         let offer_disks = |why: OperationError| match on_disk {
@@ -188,10 +192,14 @@ impl DisasterFacts<'_> {
         Ok(Some(name.clone()))
     }
 
-    /// Refuses if a restore has moved newer data aside than `set` has. Only the operator knows if
-    /// that data was given up, or if the restore never ended.
-    fn check_old_data(&self, set: Option<&ListedSet>, notes: &mut Vec<String>) -> PlanResult<()> {
-        let revision = set.map_or(0, |set| set.revision);
+    /// Refuses if a restore has moved data aside that is beyond `revision`. Only the operator knows
+    /// if that data was given up, or if the restore never ended. `give_up` says how to go on without it.
+    fn check_old_data(
+        &self,
+        revision: i64,
+        give_up: &[OperatorHint],
+        notes: &mut Vec<String>,
+    ) -> PlanResult<()> {
         let all = list_newer_old_data(self.hosts, revision, self.state)?;
         let Some(newest) = all.last().filter(|data| data.revision.is_ok()) else {
             notes.extend(all.iter().map(ToString::to_string));
@@ -199,8 +207,8 @@ impl DisasterFacts<'_> {
         };
 
         let member = Path::new(newest.path).with_file_name("member");
-        let mut why = OperationError::new(format!(
-            "{newest}: a restore has moved it aside, and no backup set is as new"
+        let why = OperationError::new(format!(
+            "{newest}: a restore has moved it aside, and no disk or backup set is as new"
         ))
         .hint(format!(
             "to keep it, run this on {}, and then this command again: mv -T {} {}",
@@ -209,12 +217,7 @@ impl DisasterFacts<'_> {
             quote_value(&member.display())
         ))
         .hint("if etcd has a directory of its own for its log, move that back too: it has the same suffix");
-        if let Some(set) = set {
-            let restore =
-                suggest_command("or see what the backup would lose", "kopsrun restore etcd");
-            why = why.hint(restore.value(&set.name).words("--plan"));
-        }
-        Err(why.into())
+        Err(why.hints(give_up.to_vec()).into())
     }
 
     /// Returns true if the member is known to have no log and a database that was never written to.
