@@ -34,7 +34,11 @@ pub async fn repair(
 
     // The verification may be damaged itself, or revoked because of the damage.
     let was_verified = !damaged.is_empty() || set.dir.entry(verification::FILE).exists();
-    for store in stores.iter().filter(|_| is_intact && was_verified) {
+    if !is_intact || !was_verified {
+        return Ok(());
+    }
+
+    for store in stores {
         if set.read_verification().is_none() {
             let signer = &set.directory.signer;
             let _stays_unverified =
