@@ -119,6 +119,15 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
+    /// Returns the highest revision of any member, or 0 if none answers.
+    pub fn revision(&self) -> i64 {
+        let statuses = self.members.iter().filter_map(|seen| seen.status.as_ref());
+        statuses
+            .map(|status| status.revision)
+            .max()
+            .unwrap_or_default()
+    }
+
     /// Returns whether a quorum of voters reports a status, with or without a leader.
     pub fn quorum_is_running(&self) -> bool {
         let voters = self.members.iter().filter(|s| !s.member.learner);

@@ -61,7 +61,19 @@ impl EtcdCluster {
         let is_hidden = |list: &HostMemberList<'_>| {
             list.cluster_id != view.cluster_id && !list.gate.is_in(&members)
         };
-        lists.iter().any(is_hidden).then(|| describe_lists(&lists))
+        if !lists.iter().any(is_hidden) {
+            return None;
+        }
+
+        let revisions = lists.iter().map(|list| async {
+            let (revision, _) = self.read_own_revision(list.gate).await?;
+            Some((revision, list.gate.host_access.host()))
+        });
+        let newest = join_all(revisions).await.into_iter().flatten().max();
+        let newest = newest.map_or_else(String::new, |(revision, host)| {
+            format!("; the side of {host} has the newest data, at revision {revision}")
+        });
+        Some(describe_lists(&lists) + &newest)
     }
 
     async fn read_member_lists(&self, is_confirmed: bool) -> Vec<HostMemberList<'_>> {

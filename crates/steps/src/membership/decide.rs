@@ -1,6 +1,7 @@
 //! Decides from the state of the cluster how the members change. No I/O.
 
 use super::facts::{MembershipFacts, MembershipOrder};
+use super::foreign_data::describe_foreign_data;
 use super::member_survey::MemberSurvey;
 use super::plan::{self, MembershipPlan};
 use super::planned_member::{CheckedMemberChange, PlannedMember};
@@ -146,9 +147,12 @@ impl MemberDecision<'_> {
             && (changes_events || self.state.lacks_node(&self.cx.site, &request.node)?);
 
         status::refuse_split(split?)?;
+        let kind = self.cx.site.etcd_cluster;
+        let foreign = describe_foreign_data(&survey.facts, kind, request.discard_data, self.state)?;
         let planned = plan::plan(&survey.facts, overrides);
         let mut plan = planned.map_err(|why| left_out.iter().fold(why, OperationError::hint))?;
         plan.notes.extend(left_out);
+        plan.notes.extend(foreign);
 
         let peer_url = &survey.facts.target.peer_url;
         if request.with.is_none()

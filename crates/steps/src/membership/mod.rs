@@ -9,6 +9,7 @@ mod decide;
 mod facts;
 #[cfg(any(test, feature = "test-support"))]
 mod findings_for_tests;
+mod foreign_data;
 mod issue_certificates;
 mod member_places;
 mod member_settings;
