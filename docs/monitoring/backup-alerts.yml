@@ -9,22 +9,33 @@ groups:
     annotations:
       summary: 'the last run of {{ $labels.schedule }} has failed ({{ $value }} in a row): kopsrun runs'
   - alert: BackupIsOld
-    # With several daemons, only the leader takes backups.
-    expr: time() - max without (instance) (kopsrun_backup_taken_timestamp_seconds) > 26 * 3600
+    # Each timer counts by itself. Of several daemons, only the leader takes backups.
+    expr: >-
+      time() - kopsrun_backup_taken_timestamp_seconds{schedule!=""} > 26 * 3600
+      or time() - max without (instance) (kopsrun_backup_taken_timestamp_seconds{schedule=""}) > 26 * 3600
     labels: {severity: critical}
     annotations:
       summary: no backup was taken in the last 26 hours
   - alert: BackupIsMissing
-    # The second line is for a daemon without a backup, beside other clusters that have one.
+    # A timer that has stopped reporting, for a week; no report at all; a daemon without a backup.
     expr: >-
-      absent(kopsrun_backup_taken_timestamp_seconds)
+      (last_over_time(kopsrun_backup_taken_timestamp_seconds{schedule!=""}[7d]) unless kopsrun_backup_taken_timestamp_seconds)
+      or on() absent(kopsrun_backup_taken_timestamp_seconds)
       or max by (job) (kopsrun_seen_timestamp_seconds) unless on(job) kopsrun_backup_taken_timestamp_seconds
     for: 10m
     labels: {severity: critical}
     annotations:
-      summary: nothing reports a backup; the controller may be down
+      summary: a backup is no longer reported; its controller may be down
   - alert: BackupIsNotProven
-    expr: time() - max without (instance) (kopsrun_backup_verified_timestamp_seconds) > 8 * 86400
+    expr: >-
+      time() - kopsrun_backup_verified_timestamp_seconds{schedule!=""} > 8 * 86400
+      or time() - max without (instance) (kopsrun_backup_verified_timestamp_seconds{schedule=""}) > 8 * 86400
     labels: {severity: warning}
     annotations:
       summary: 'no backup from the last 8 days is verified: kopsrun backup drill'
+  - alert: BackupLacksHosts
+    expr: kopsrun_backup_missing_hosts > 0
+    for: 1d
+    labels: {severity: warning}
+    annotations:
+      summary: 'for a day, backups have lacked the files of {{ $value }} hosts: kopsrun backup list'
