@@ -180,10 +180,16 @@ fn draw(
                 "kopsrun backup list",
             ),
         )
+    } else if overview.backup.is_none() && !overview.unread_stores.is_empty() {
+        let list = suggest_command("UNKNOWN; see the details", "kopsrun backup list");
+        (LineTone::Bad, list)
     } else {
         describe_backup(overview.backup.as_ref(), now)
     };
     report.field("backup", tone, &completer.complete_hint(&backup));
+    for why in &overview.unread_stores {
+        report.field("stores", LineTone::ATTENTION, why);
+    }
 
     for job in &overview.jobs {
         let tone = job
@@ -379,7 +385,7 @@ fn describe_expiry(first: &ExpiringCertificate, soon: usize) -> TextSpan {
 
 fn describe_backup(backup: Option<&BackupOverview>, now: Timestamp) -> (LineTone, OperatorHint) {
     let Some(backup) = backup else {
-        let purpose = "NONE on this controller; create one";
+        let purpose = "NONE on this controller or in a store; create one";
         return (
             LineTone::Bad,
             suggest_command(purpose, "kopsrun backup create"),

@@ -70,6 +70,7 @@ fn upgrade_with_limit(cluster: &KubeCluster) {
         assert!(version.contains(NEW), "{plane}: {version}");
     }
     cluster.nobody_is_held();
+    run(lab, "backup show latest").says(0, &[&format!("kubernetes  {NEW}"), "VERIFIED"]);
 }
 
 #[test]

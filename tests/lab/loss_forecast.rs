@@ -115,10 +115,8 @@ fn own_settings_come_back_only_from_a_set(cluster: &KubeCluster) {
         "node6",
         "touch '/etc/systemd/system/kubelet.service.d/a\nb'",
     );
-    lab.kopsrun(&["backup", "create", "--drill"]).says(
-        2,
-        &["PARTIAL", "passed its drill, but the backup is incomplete"],
-    );
+    lab.kopsrun(&["backup", "create", "--drill"])
+        .says(2, &["PARTIAL", "was taken, but the backup is incomplete"]);
     let report = lab.kopsrun(&["doctor"]).text();
     assert!(
         report.contains("the last backup failed on this host"),

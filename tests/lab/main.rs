@@ -46,6 +46,7 @@ mod linearizability;
 mod loss_forecast;
 mod matrix;
 mod modules;
+mod newest_data;
 mod node_troubles;
 mod nodes;
 mod ordinary;

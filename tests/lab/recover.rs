@@ -46,7 +46,7 @@ fn the_data_of_members_that_sync_beat_an_older_backup() {
 fn a_newer_set_in_a_store_beats_the_controllers() {
     let lab = TestLab::with_etcd("instore", "35");
     lab.etcdctl("node1", &["put", "a", "in both sets"]);
-    crate::disasters::proven_set(&lab);
+    let older = crate::disasters::proven_set(&lab);
     lab.etcdctl("node1", &["put", "b", "only in the store"]);
     let store = tempfile::tempdir().expect("a directory");
     let store = format!("--store={}", store.path().display());
@@ -60,9 +60,18 @@ fn a_newer_set_in_a_store_beats_the_controllers() {
 
     lab.kopsrun(&["recover", "--plan", "--store=/unmounted"])
         .says(0, &["LOST: newer data, if it is in a store", "/unmounted"]);
+    lab.kopsrun(&["restore", "etcd", &older, "--plan", &store])
+        .says(0, &[&format!("LOST: the later writes in backup set {set}")]);
     lab.kopsrun(&["recover", "--yes", &store])
         .says(0, &[&format!("To do: restore etcd {set}")]);
     has_keys(&lab, &["a", "b"]);
+
+    // The set that the restore has taken outlives the controller's sets.
+    let restored = crate::disasters::newest_set(&lab);
+    std::fs::remove_dir_all(lab.state().join("backups").join(&restored)).expect("removed");
+    let status = lab.kopsrun(&["status", &store]).text();
+    assert!(status.contains(&format!("{restored} taken")), "{status}");
+    assert_ne!(restored, set);
 }
 
 #[test]

@@ -160,7 +160,7 @@ fn kubekey_never_runs_its_scheduled_backup() {
     host("kopsrun backup schedule remove etcd-backup").says(0, &["its backup sets are kept"]);
     host("ls /etc/systemd/system/kopsrun-etcd-backup.*").says(2, &[]);
     host("kopsrun backup schedule run etcd-backup").says(4, &["there is no job etcd-backup"]);
-    assert_eq!(well("kopsrun backup list").matches("VERIFIED").count(), 3);
+    assert_eq!(well("kopsrun backup list").matches("VERIFIED").count(), 2);
     a_key_that_nobody_saw_fails_the_job(&host, add);
     a_job_runs_as_the_user_who_asked(&host);
     // A store that is mounted in the place of the default directory stays foreign.

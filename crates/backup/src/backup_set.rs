@@ -16,8 +16,10 @@ use std::path::{Path, PathBuf};
 pub const MANIFEST: &str = "manifest.json";
 /// The prefix of the sets that `restore objects --deleted` takes.
 pub const HISTORY_KIND: &str = "history";
-/// The prefixes of set names: only certificates, only a snapshot, the whole cluster, or its history.
-const KINDS: [&str; 4] = ["certs", "etcd", "cluster", HISTORY_KIND];
+/// The prefix of an ordinary set, which has the whole cluster.
+pub const CLUSTER_KIND: &str = "cluster";
+/// The prefixes of the sets that have a snapshot. A set named `etcd-…` has nothing else.
+pub(super) const SNAPSHOT_KINDS: [&str; 3] = [CLUSTER_KIND, "etcd", HISTORY_KIND];
 
 /// A set on the disk: its directory and manifest.
 #[derive(Debug, Clone)]
@@ -198,8 +200,8 @@ fn end_orphan(dir: &Path, opened: &File) {
     }
 }
 
-/// Returns the timestamp in a set's name.
-fn stamp(name: &str) -> &str {
+/// Returns the timestamp in a set's name. It orders sets whose manifest can't be read.
+pub fn find_stamp(name: &str) -> &str {
     name.split_once('-').map_or(name, |(_, stamp)| stamp)
 }
 
@@ -308,41 +310,50 @@ pub struct SetListing {
 /// # Errors
 /// The directory can't be read. A damaged set is no error: it is in [`SetListing::damaged`].
 pub fn list(directory: &SetDirectory) -> Result<SetListing, BackupError> {
-    list_as(directory, &directory.path)
-}
-
-/// Like [`list`], for local copies of a store's manifests. Errors name the store, `origin`.
-pub(super) fn list_as(directory: &SetDirectory, origin: &Path) -> Result<SetListing, BackupError> {
-    let root = &directory.path;
     let mut listing = SetListing::default();
-    let entries = match fs::read_dir(root) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(listing),
-        entries => entries.map_err(BackupError::io(root))?,
-    };
-
-    for entry in entries {
-        let dir = entry.map_err(BackupError::io(root))?.path();
-        let name = dir.file_name().unwrap_or_default().to_string_lossy();
-        if name.starts_with('.')
-            || !(is_named_like_set(&name) && dir.is_dir() || dir.join(MANIFEST).exists())
-        {
-            continue;
-        }
-        match load_as(directory, &name, origin) {
-            Ok(set) => listing.sets.push(set),
-            Err(error) => listing.damaged.push((name.into_owned(), error)),
-        }
+    for name in list_folders(&directory.path)? {
+        listing.add(directory, &name, &directory.path);
     }
-
-    listing.sets.sort_by_key(|s| s.manifest.taken);
-    listing.damaged.sort_by(|a, b| a.0.cmp(&b.0));
+    listing.sort();
     Ok(listing)
 }
 
+/// Returns the names in `root`. A missing directory has none.
+pub(super) fn list_folders(root: &Path) -> Result<Vec<String>, BackupError> {
+    let entries = match fs::read_dir(root) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(BackupError::io(root))?,
+    };
+    let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+    names
+        .collect::<io::Result<_>>()
+        .map_err(BackupError::io(root))
+}
+
+impl SetListing {
+    /// Adds the folder `name`, unless it is no set. Errors name `origin` as its location.
+    pub(super) fn add(&mut self, directory: &SetDirectory, name: &str, origin: &Path) {
+        let dir = directory.path.entry(name);
+        if name.starts_with('.')
+            || !(is_named_like_set(name) && dir.is_dir() || dir.join(MANIFEST).exists())
+        {
+            return;
+        }
+        match load_as(directory, name, origin) {
+            Ok(set) => self.sets.push(set),
+            Err(error) => self.damaged.push((name.to_owned(), error)),
+        }
+    }
+
+    pub(super) fn sort(&mut self) {
+        self.sets.sort_by_key(|set| set.manifest.taken);
+        self.damaged.sort_by(|a, b| a.0.cmp(&b.0));
+    }
+}
+
 pub(super) fn is_named_like_set(name: &str) -> bool {
-    KINDS
-        .iter()
-        .any(|kind| name.starts_with(&format!("{kind}-")))
+    name.split_once('-')
+        .is_some_and(|(kind, _)| kind == "certs" || SNAPSHOT_KINDS.contains(&kind))
 }
 
 /// Loads the set with this name.
@@ -511,7 +522,7 @@ pub fn newest_of(
 
     let newer = |name: &String| match (&found, set) {
         (_, Some(wanted)) => name == wanted,
-        (Some(found), None) => stamp(name) > stamp(&found.manifest.set),
+        (Some(found), None) => find_stamp(name) > find_stamp(&found.manifest.set),
         (None, None) => true,
     };
     if let Some((name, error)) = damaged.into_iter().rev().find(|(name, _)| newer(name)) {

@@ -6,6 +6,7 @@ use super::error::BackupError;
 use super::fingerprint::ClusterFingerprint;
 use super::set_directory::SetDirectory;
 use jiff::Timestamp;
+use kopsrun_cluster::etcd::data_witness::DataWitness;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -26,6 +27,19 @@ pub struct KnownCluster {
     /// The version of etcd, or empty if it is unknown.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub etcd_version: String,
+    /// Tells the cluster's data from that of an etcd which has started empty with the same id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub witness: Option<DataWitness>,
+}
+
+impl From<ClusterFingerprint> for KnownCluster {
+    /// Returns a cluster of which nothing but its fingerprint is known.
+    fn from(fingerprint: ClusterFingerprint) -> Self {
+        Self {
+            fingerprint,
+            ..Self::default()
+        }
+    }
 }
 
 impl KnownCluster {
@@ -75,6 +89,7 @@ impl KnownClusters {
             if before.fingerprint.etcd_cluster_id == now.fingerprint.etcd_cluster_id {
                 now.revision = now.revision.max(before.revision);
                 now.raft_index = now.raft_index.max(before.raft_index);
+                now.witness = now.witness.or_else(|| before.witness.clone());
             } else {
                 now.earlier
                     .insert(before.fingerprint.etcd_cluster_id.clone());

@@ -7,8 +7,8 @@
 //!     taken: time.parse().expect("a time"),
 //!     verified: true,
 //!     complete: true,
-//!     partial: false,
 //!     ours: true,
+//!     ..PruneCandidate::default()
 //! });
 //! let policy = RetentionPolicy { last: 1, ..RetentionPolicy::default() };
 //! let decisions = retention::plan(&sets, &policy);
@@ -62,7 +62,8 @@ pub use api_server_references::{clean_path, paths_of_flag};
 pub use archive_certs::{EtcdFilesOfNodes, NodeSources, PATHS, take};
 pub use archived_host::ArchivedHost;
 pub use backup_set::{
-    BackupSet, HISTORY_KIND, MANIFEST, SetListing, UnpackDirectory, list, load, newest, newest_of,
+    BackupSet, CLUSTER_KIND, HISTORY_KIND, MANIFEST, SetListing, UnpackDirectory, find_stamp, list,
+    load, newest, newest_of,
 };
 pub use encryption::{DecryptionKeys, PublicKey, SetEncryption};
 pub use error::BackupError;

@@ -342,7 +342,13 @@ impl SetManifest {
 
     /// Returns whether the set has the files and keys that a new control plane needs.
     pub fn is_complete(&self) -> bool {
-        !self.nodes.is_empty() && !self.lacks_keys() && !self.gaps.contains(&SetGap::ControlPlane)
+        !self.nodes.is_empty() && !self.lacks_essentials()
+    }
+
+    /// Returns true if the set was taken of the whole cluster, but lacks the control plane's files
+    /// or keys. It is then no backup that anything may rely on.
+    pub fn lacks_essentials(&self) -> bool {
+        self.lacks_keys() || self.gaps.contains(&SetGap::ControlPlane)
     }
 
     /// Returns true if the set has Kubernetes objects, but not the files of a control-plane node.

@@ -78,14 +78,18 @@ impl fmt::Display for RetentionPolicy {
 }
 
 /// The properties of a set that the retention policy depends on.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PruneCandidate {
     pub taken: Timestamp,
+    /// The revision of the snapshot.
+    pub revision: i64,
     pub verified: bool,
     /// True if the set also has the control plane's files and keys.
     pub complete: bool,
-    /// True if the files of a node are missing from the set, because it couldn't be read.
-    pub partial: bool,
+    /// The hosts whose files the set has.
+    pub hosts: Vec<String>,
+    /// The hosts whose files the set lacks, because they couldn't be read.
+    pub missing_hosts: Vec<String>,
     /// True if the set belongs to the cluster whose sets are being pruned.
     pub ours: bool,
 }
@@ -101,11 +105,13 @@ pub enum RetentionDecision {
 }
 
 const VERIFIED: &str = "verified";
+const NEWEST_DATA: &str = "highest revision";
 
 impl RetentionDecision {
-    /// Returns whether this is one of the newest verified sets, which must exist before any set is removed.
-    pub fn is_kept_as_verified(&self) -> bool {
-        matches!(self, Self::Keep(reasons) if reasons.contains(&VERIFIED))
+    /// Returns whether this is one of the sets that must be intact before any set is removed.
+    pub fn must_be_intact(&self) -> bool {
+        let is_needed = |why: &&str| [VERIFIED, NEWEST_DATA].contains(why);
+        matches!(self, Self::Keep(reasons) if reasons.iter().any(is_needed))
     }
 }
 
@@ -162,19 +168,37 @@ pub fn plan(sets: &[PruneCandidate], policy: &RetentionPolicy) -> Vec<RetentionD
     }
 
     // A snapshot alone can't rebuild a cluster, so it never displaces the newest complete set.
-    // Nor does a partial set displace the newest one with the files of all nodes.
-    let complete = verified.iter().position(|&index| sets[index].complete);
-    let with_all_nodes = verified
-        .iter()
-        .position(|&index| sets[index].complete && !sets[index].partial);
-    for at in BTreeSet::from([complete, with_all_nodes])
-        .into_iter()
-        .flatten()
+    if let Some(at) = verified.iter().position(|&index| sets[index].complete)
+        && (1..=at).contains(&policy.verified)
     {
-        if (1..=at).contains(&policy.verified) {
-            keep(verified[at], VERIFIED);
-            keep(verified[at], "complete");
+        keep(verified[at], VERIFIED);
+        keep(verified[at], "complete");
+    }
+
+    // A host that the newest set lacks keeps its last files, in a verified set if there is one.
+    let with_hosts = newest.iter().find(|&&index| !sets[index].hosts.is_empty());
+    let missing = with_hosts.map_or(&[][..], |&index| &sets[index].missing_hosts);
+    let last_files = missing.iter().filter_map(|host| {
+        let mut preferred = verified.iter().chain(&newest).copied();
+        preferred.find(|&index| sets[index].hosts.contains(host))
+    });
+    for index in last_files.collect::<BTreeSet<_>>() {
+        keep(index, "last files of a host");
+    }
+
+    // A later set has older data if it is from members that a recovery has replaced, or from an etcd
+    // that has started empty.
+    let mut with_newest_data = BTreeSet::new();
+    for order in [&newest, &verified] {
+        let indexes = order.iter().rev().copied();
+        if let Some(index) = indexes.max_by_key(|&index| sets[index].revision)
+            && index != order[0]
+        {
+            with_newest_data.insert(index);
         }
+    }
+    for index in with_newest_data {
+        keep(index, NEWEST_DATA);
     }
 
     if verified.len() < policy.verified {
@@ -212,8 +236,8 @@ mod tests {
             taken: taken.parse().expect("a time"),
             verified,
             complete: true,
-            partial: false,
             ours: true,
+            ..PruneCandidate::default()
         }
     }
 
@@ -273,10 +297,23 @@ mod tests {
     }
 
     #[test]
-    fn newest_set_with_all_nodes_outlives_newer_partial_sets() {
+    fn each_absent_host_keeps_its_last_files() {
+        let mut sets = [1, 2, 3, 4, 5].map(|day| set(&format!("2026-11-0{day}T10:00:00Z"), true));
+        let hosts = ["abc", "abc", "ab", "a", "a"];
+        for (set, own) in sets.iter_mut().zip(hosts) {
+            let all = "abc".chars().map(String::from);
+            (set.hosts, set.missing_hosts) = all.partition(|host| own.contains(host));
+        }
+        let policy = "last=1".parse().expect("a policy");
+        assert_eq!(left(&sets, &policy), [1, 2, 4].map(|at| sets[at].clone()));
+    }
+
+    #[test]
+    fn later_sets_of_older_data_dont_displace_the_newest_data() {
         let mut sets = [1, 2, 3, 4].map(|day| set(&format!("2026-11-0{day}T10:00:00Z"), true));
-        sets[2].partial = true;
-        sets[3].partial = true;
+        for (set, revision) in sets.iter_mut().zip([50, 1_000, 60, 70]) {
+            set.revision = revision;
+        }
         let policy = "last=1".parse().expect("a policy");
         assert_eq!(left(&sets, &policy), [sets[1].clone(), sets[3].clone()]);
     }
@@ -287,8 +324,8 @@ mod tests {
             taken: Timestamp::from_second(1_790_000_000 + seconds).expect("a time"),
             verified,
             complete: true,
-            partial: false,
             ours,
+            ..PruneCandidate::default()
         });
         prop::collection::vec(candidate, 0..60)
     }

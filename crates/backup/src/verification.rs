@@ -1,6 +1,6 @@
-//! The verification that is written beside a set after a restore drill has succeeded.
+//! The results of restore drills, which are written beside a set.
 
-use super::backup_set::{BackupSet, MANIFEST, read_signed};
+use super::backup_set::{BackupSet, MANIFEST, read_signed, read_small, write_private};
 use super::error::BackupError;
 use jiff::Timestamp;
 use kopsrun_safe_types::foreign::JoinName;
@@ -10,6 +10,9 @@ use std::fs;
 use std::io;
 
 pub(super) const FILE: &str = "verified.json";
+/// The file with the time of the last failed drill. It is not signed, because it can only make a set
+/// count for less, as deleting its verification does.
+pub(super) const FAILURE_FILE: &str = "failed.txt";
 
 /// The record of a successful restore drill. It identifies the manifest by its hash, and so covers
 /// every file of the set.
@@ -105,6 +108,22 @@ impl BackupSet {
         self.directory
             .signer
             .write_signed(&self.dir, FILE, &verification.text())
+    }
+
+    /// Returns the time of the last failed drill, or `None` if no drill has failed.
+    pub fn read_failure(&self) -> Option<Timestamp> {
+        let text = read_small(&self.dir.entry(FAILURE_FILE)).ok()??;
+        String::from_utf8(text).ok()?.parse().ok()
+    }
+
+    /// Records that a drill has failed now, and removes the verification.
+    ///
+    /// # Errors
+    /// The set's directory can't be changed.
+    pub fn mark_failed(&self) -> Result<(), BackupError> {
+        self.revoke()?;
+        let time = Timestamp::now().to_string();
+        write_private(&self.dir, FAILURE_FILE, time.as_bytes())
     }
 
     /// Removes the verification, because the set has failed a check.

@@ -88,6 +88,7 @@ pub async fn note_seen(
         revision: source.revision,
         raft_index: source.raft_index,
         etcd_version: source.etcd_version.clone(),
+        witness: etcd.read_witness().await.unwrap_or_default(),
     };
 
     let written = KnownClusters::read(&site.backups).and_then(|mut known| {
@@ -123,14 +124,21 @@ pub async fn check_known_data(
     view: &ClusterView,
 ) -> Result<(), OperationError> {
     let now = read_live_cluster(etcd, view).await;
-    if find_lost_cluster(site, etcd, &now, view).await.is_none() {
+    let Some(before) = find_lost_cluster(site, etcd, &now, view).await else {
         return Ok(());
-    }
+    };
 
-    let why = "the cluster has its old CAs, but OTHER DATA: etcd may have lost its disk and started empty. No backup is taken";
+    let why = if is_replaced(&before, &now) {
+        "this etcd was replaced by a restore, and has OLDER DATA than the restored one: its old members may have come back. No backup is taken"
+    } else {
+        "the cluster has its old CAs, but OTHER DATA: etcd may have lost its disk and started empty. No backup is taken"
+    };
     let purpose = "only if you want to keep the running cluster instead of the old one";
     Err(OperationError::new(why)
-        .hint(suggest_command("get the old data back", "kopsrun recover"))
+        .hint(suggest_command(
+            "get the cluster's data back",
+            "kopsrun recover",
+        ))
         .hint(
             suggest_command(purpose, "kopsrun backup create")
                 .words("--skip-check=cluster-identity"),
@@ -164,7 +172,32 @@ async fn find_lost_cluster(
     // A fingerprint has no UID also if the namespace is encrypted, or if etcd has no quorum.
     let is_uid_read = now.fingerprint.kube_system_uid.is_some()
         || !view.stale && read_kube_system_uid(etcd).await == Ok(None);
-    has_started_empty(&before, now, is_uid_read, view.members.len()).then_some(before)
+    let is_lost = is_replaced(&before, now)
+        || has_started_empty(&before, now, is_uid_read, view.members.len())
+        || !view.stale && has_other_data(etcd, &before, &now.fingerprint).await;
+    is_lost.then_some(before)
+}
+
+/// Returns true if the running etcd is one that a restore has replaced since.
+fn is_replaced(before: &KnownCluster, now: &KnownCluster) -> bool {
+    before.earlier.contains(&now.fingerprint.etcd_cluster_id) && now.revision < before.revision
+}
+
+/// Returns true if the running etcd, which has the fingerprint `now`, has the known id and CAs, and
+/// provably not the known data. It is needed only where no UID of kube-system can be compared.
+pub async fn has_other_data(
+    etcd: &EtcdCluster,
+    known: &KnownCluster,
+    now: &ClusterFingerprint,
+) -> bool {
+    if known.fingerprint.kube_system_uid.is_none()
+        && known.fingerprint.etcd_cluster_id == now.etcd_cluster_id
+        && has_known_authorities(known, std::slice::from_ref(now))
+        && let Some(witness) = &known.witness
+    {
+        return etcd.contradicts(witness).await.unwrap_or_default();
+    }
+    false
 }
 
 /// Returns true if a cluster has its old CAs, but not its old data. Without a UID to compare, the
@@ -273,12 +306,13 @@ async fn read_live_cluster(etcd: &EtcdCluster, view: &ClusterView) -> KnownClust
         at: Timestamp::now(),
         fingerprint: live(etcd, view.cluster_id).await,
         earlier: BTreeSet::new(),
-        revision: status().map(|s| s.revision).max().unwrap_or_default(),
+        revision: view.revision(),
         raft_index: status().map(|s| s.raft_index).max().unwrap_or_default(),
         etcd_version: status()
             .map(|s| s.version.clone())
             .next()
             .unwrap_or_default(),
+        witness: None,
     }
 }
 
@@ -412,7 +446,7 @@ pub async fn newest(
 }
 
 /// Returns the fingerprint of the set's cluster, or `None` for a set with only certificates.
-pub(crate) fn find_fingerprint(set: &BackupSet) -> Option<ClusterFingerprint> {
+pub fn find_fingerprint(set: &BackupSet) -> Option<ClusterFingerprint> {
     if let Some(print) = &set.manifest.cluster {
         return Some(print.clone());
     }
@@ -473,6 +507,22 @@ mod tests {
         assert!(may_be(&set(Some("ours")), &meant));
         assert!(!may_be(&set(Some("other")), &meant));
         assert!(may_be(&set(None), &meant), "certificates alone");
+    }
+
+    #[test]
+    fn the_cluster_from_before_a_restore_is_not_the_known_one() {
+        let make_cluster = |id: &str, revision: i64| KnownCluster {
+            revision,
+            earlier: ["old".to_owned()].into(),
+            ..KnownCluster::from(ClusterFingerprint {
+                etcd_cluster_id: id.to_owned(),
+                ..print("uid")
+            })
+        };
+        let restored = make_cluster("new", 1_000);
+
+        assert!(is_replaced(&restored, &make_cluster("old", 70)));
+        assert!(!is_replaced(&restored, &make_cluster("newer", 2_000)));
     }
 
     #[test]

@@ -28,7 +28,7 @@ pub async fn recent_backup_of(
     if let Ok(set) = require_recent(&on_controller, meant, limit, now) {
         return Ok(set);
     }
-    let everywhere = SetCatalog::read_all(&site.places()).await?;
+    let everywhere = SetCatalog::read_newest(&site.places(), meant).await?;
     require_recent(&everywhere, meant, limit, now)
 }
 
@@ -40,7 +40,9 @@ pub fn require_recent(
     limit: Duration,
     now: Timestamp,
 ) -> Result<String, OperationError> {
-    let sets = catalog.list_sets_of(meant);
+    let mut sets = catalog.list_sets_of(meant);
+    let incomplete = sets.last().copied().filter(|set| set.lacks_essentials);
+    sets.retain(|set| !set.lacks_essentials);
     let verified = sets.iter().rfind(|set| set.verification.is_some());
     let mut refusal = match verified {
         Some(set) if is_recent(set, limit, now) => return Ok(set.name.clone()),
@@ -49,6 +51,9 @@ pub fn require_recent(
             set.name,
             now.duration_since(set.taken).as_hours()
         )),
+        None if !catalog.describe_unread_stores().is_empty() => OperationError::new(
+            "no verified backup of this cluster is known, but not all sets in stores can be read",
+        ),
         None if catalog.has_stores => OperationError::new(
             "there is no verified backup of this cluster on the controller or in a store",
         ),
@@ -57,12 +62,15 @@ pub fn require_recent(
         }
     };
 
-    for failure in &catalog.store_failures {
-        refusal = refusal.hint(format!("there may be newer backup sets: {failure}"));
+    if let Some(set) = incomplete {
+        refusal = refusal.hint(format!(
+            "{} doesn't count: it lacks the files or keys of the control plane",
+            set.name
+        ));
     }
-    refusal = refusal.hints(catalog.describe_unusable_sets());
+    refusal = refusal.hints(catalog.advise_on_stores());
     refusal = match sets.last() {
-        Some(set) if is_recent(set, limit, now) => refusal.hint(
+        Some(set) if is_recent(set, limit, now) && !set.has_failed => refusal.hint(
             suggest_command(
                 "the newest set only lacks its restore drill",
                 "kopsrun backup drill",
@@ -100,22 +108,39 @@ mod tests {
         is_verified: bool,
         limit: Duration,
     ) -> Result<String, OperationError> {
+        check_catalog(&make_set(taken, is_verified), limit)
+    }
+
+    fn make_set(taken: &str, is_verified: bool) -> ListedSet {
         let verification = json!({
             "at": taken, "manifest_sha256": "", "etcd_version": "", "revision": 1, "keys": 1,
             "hash_compared": true, "seconds": 1.0,
         });
-        let set = ListedSet {
+        ListedSet {
             name: "etcd-1".to_owned(),
             taken: taken.parse().expect("a time"),
             verification: is_verified
                 .then(|| serde_json::from_value(verification).expect("a verification")),
             ..ListedSet::default()
-        };
+        }
+    }
+
+    fn check_catalog(set: &ListedSet, limit: Duration) -> Result<String, OperationError> {
         let catalog = json!({ "sets": [set], "damaged": [], "has_stores": false });
         let catalog = serde_json::from_value(catalog).expect("a catalog");
 
         let now = "2026-12-02T10:00:00Z".parse().expect("a time");
         require_recent(&catalog, Some(&KnownCluster::default()), limit, now)
+    }
+
+    #[test]
+    fn a_set_without_the_control_plane_is_no_recent_backup() {
+        let set = ListedSet {
+            lacks_essentials: true,
+            ..make_set("2026-12-02T09:00:00Z", true)
+        };
+        let why = check_catalog(&set, DEFAULT_MAX_AGE).expect_err("a refusal");
+        assert!(why.to_line().contains("etcd-1 doesn't count"), "{why}");
     }
 
     #[test]

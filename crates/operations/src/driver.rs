@@ -78,6 +78,9 @@ async fn execute_locked<O: Operation>(
             Box::pin(record).await?;
         }
         confirm_plan(cx, &plan).await?;
+        if !cx.mode.yes {
+            Box::pin(operation.check_again(cx, &facts)).await?;
+        }
     }
 
     Box::pin(run_first_waits(cx, &plan)).await?;

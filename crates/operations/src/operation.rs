@@ -70,6 +70,12 @@ pub(crate) trait Operation {
     /// facts.
     fn plan(&self, cx: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop>;
 
+    /// Refuses if the cluster has changed while the question waited. Only an operation without the
+    /// cluster lock needs that.
+    async fn check_again(&self, _: &RunContext, _: &Self::Facts) -> Result<(), OperationStop> {
+        Ok(())
+    }
+
     /// Returns the report of a run with `--plan` whose plan has steps.
     fn report_plan(&self) -> OperationReport {
         OperationReport::done("plan only; nothing was changed")

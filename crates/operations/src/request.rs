@@ -4,6 +4,7 @@
 use crate::Operation;
 use crate::move_control_plane::ControlPlaneMove;
 use crate::recovery::{self, RecoverOptions};
+use crate::recovery_lock::with_host_lock;
 use crate::replace_node::ReplaceOptions;
 use crate::{OperationRequest, driver};
 use kopsrun_facts::copy_binary;
@@ -11,6 +12,7 @@ use kopsrun_journal::{EventSink, RunEnd, RunMeta};
 use kopsrun_state::{ClusterState, PlanResult};
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use kopsrun_step_engine::{OperationError, RunContext, RunMode, overtaken, run_identity};
+use kopsrun_tools::backup::store_copies;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tracing::Instrument;
@@ -62,7 +64,7 @@ impl RequestOptions for RecoverOptions {
     }
 
     async fn execute(&self, cx: &RunContext) -> Result<OperationReport, OperationStop> {
-        Box::pin(self.run_actions(cx)).await
+        with_host_lock(cx, Box::pin(self.run_actions(cx))).await
     }
 
     async fn preview(&self, cx: &RunContext) -> Result<Vec<String>, OperationStop> {
@@ -165,12 +167,19 @@ impl OperationRequest {
 
             match self {
                 Self::ReplaceNode(options) => Box::pin(execute_replacement(options, cx)).await,
+                Self::RestoreEtcd(_) | Self::Rebuild(_) => {
+                    with_host_lock(cx, Box::pin(self.execute(cx))).await
+                }
                 _ => self.execute(cx).await,
             }
         };
 
         let span = tracing::debug_span!("operation", command = self.command());
         let ended = Box::pin(execute).instrument(span).await;
+        // No step waits for a store: the sets are copied when the outermost operation has ended.
+        if cx.run.meta().parent.is_none() && !cx.mode.plan_only {
+            Box::pin(store_copies::catch_up(cx)).await;
+        }
         let report = finish_run(cx, ended)?;
         match report.end {
             RunEnd::Done => copy_binary::clear(cx),

@@ -1,9 +1,11 @@
 //! Backup sets as people compare them: how old, proven or not, and where they lie.
 
 use jiff::Timestamp;
-use kopsrun_backup::{BackupSet, DrillVerification};
-use kopsrun_facts::backup_catalog;
+use kopsrun_backup::DrillVerification;
+use kopsrun_backup::store::ListingDepth;
+use kopsrun_facts::backup_catalog::{self, SetCatalog, SetCopies};
 use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::wording::list_some;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,6 +33,9 @@ pub struct BackupSummary {
     /// True if it is verified, but no API server has read its Kubernetes objects.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub etcd_only: bool,
+    /// True if its last restore drill has failed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_failed: bool,
     /// `here`, and stores.
     pub places: Vec<String>,
     /// Nodes that are missing from it.
@@ -57,12 +62,13 @@ pub struct BackupContents {
 }
 
 impl BackupSummary {
-    fn new(set: &BackupSet, place: &str) -> Self {
+    fn new(copies: SetCopies<'_>) -> Self {
+        let set = copies.set;
         let manifest = &set.manifest;
         let snapshot = manifest.snapshot.as_ref();
         let archives = manifest.nodes.iter();
         let archives = archives.map(|one| (one.node.clone(), one.files.len(), one.size));
-        let verified = set.read_verification();
+        let verified = copies.verification;
         Self {
             contents: BackupContents {
                 kubernetes_version: manifest.kubernetes_version.clone(),
@@ -87,7 +93,8 @@ impl BackupSummary {
                 .is_some_and(|drill| set.lacks_api_check(drill)),
             verified,
             lacks_control_plane: manifest.lacks_control_plane(),
-            places: vec![place.to_owned()],
+            has_failed: copies.failed.is_some(),
+            places: copies.places.into_iter().map(str::to_owned).collect(),
             missing: manifest
                 .missing
                 .iter()
@@ -98,11 +105,18 @@ impl BackupSummary {
 }
 
 #[derive(Default)]
-pub struct BackupCache(Mutex<Option<(SystemTime, Arc<Vec<BackupSummary>>)>>);
+pub struct BackupList {
+    /// The latest first, each once.
+    pub sets: Vec<BackupSummary>,
+    /// A sentence for each store that can't be listed, and for the sets that can't be used.
+    pub unread: Vec<String>,
+}
+
+#[derive(Default)]
+pub struct BackupCache(Mutex<Option<(SystemTime, Arc<BackupList>)>>);
 
 impl BackupCache {
-    /// The latest first, each once.
-    pub async fn list(&self, site: &ClusterSite) -> Result<Arc<Vec<BackupSummary>>, String> {
+    pub async fn list(&self, site: &ClusterSite) -> Result<Arc<BackupList>, String> {
         let mut last = self.0.lock().await;
         let (places, began) = (&site.places(), SystemTime::now());
         // A set that was just taken is shown at once.
@@ -119,33 +133,21 @@ impl BackupCache {
         {
             return Ok(Arc::clone(found));
         }
-        let (listings, closed) = backup_catalog::list_locations(places)
+        let (listings, closed) = backup_catalog::list_locations(places, ListingDepth::All)
             .await
             .map_err(|why| why.message)?;
-        for why in closed {
-            tracing::warn!("cannot list a backup store: {}", why.message);
+        let catalog = SetCatalog::new(&listings, closed);
+        let mut unread = catalog.describe_unread_stores();
+        if !catalog.damaged.is_empty() {
+            let names = list_some(&catalog.damaged);
+            unread.push(format!(
+                "these sets on the controller are damaged or not trusted: {names}"
+            ));
         }
-        let mut found: Vec<BackupSummary> = Vec::new();
-        for backup_cache in &listings {
-            for set in &backup_cache.found.sets {
-                let backup = BackupSummary::new(set, backup_cache.place());
-                let same = |other: &&mut BackupSummary| {
-                    (&other.set, other.taken) == (&backup.set, backup.taken)
-                };
-                match found.iter_mut().find(same) {
-                    Some(known) => {
-                        known.places.extend(backup.places);
-                        if known.verified.is_none() {
-                            known.verified = backup.verified;
-                            known.etcd_only = backup.etcd_only;
-                        }
-                    }
-                    None => found.push(backup),
-                }
-            }
-        }
-        found.sort_by_key(|backup| std::cmp::Reverse(backup.taken));
-        let found = Arc::new(found);
+
+        let sets = backup_catalog::merge_listings(&listings).into_iter().rev();
+        let sets = sets.map(BackupSummary::new).collect();
+        let found = Arc::new(BackupList { sets, unread });
         *last = Some((began, Arc::clone(&found)));
         Ok(found)
     }

@@ -244,6 +244,11 @@ fn cluster(page: &mut MetricsPage, seen: &ClusterSnapshot) {
             "When the newest verified backup was taken",
             proven,
         );
+        page.add_gauge(
+            "backup_missing_hosts",
+            "Hosts whose files the newest backup lacks",
+            backup.missing_hosts.len() as f64,
+        );
     }
 }
 

@@ -1,6 +1,6 @@
 //! What people and programs can know and have done here. The API and the pages put it into words.
 
-use super::backup_cache::{BackupCache, BackupSummary};
+use super::backup_cache::{BackupCache, BackupList};
 use super::cluster_cache::ClusterCache;
 use super::drift_cache::DriftCache;
 use super::history::HistoryRecorder;
@@ -160,8 +160,7 @@ impl ClusterService {
         answer.unwrap_or_else(|_| Err("etcd does not answer".to_owned()))
     }
 
-    /// Backup sets, the latest first.
-    pub async fn backups(&self) -> Result<Arc<Vec<BackupSummary>>, ApiError> {
+    pub async fn backups(&self) -> Result<Arc<BackupList>, ApiError> {
         self.backup_cache
             .list(&self.site)
             .await

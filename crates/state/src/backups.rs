@@ -2,13 +2,14 @@
 
 use super::{ClusterState, PlanResult};
 use kopsrun_backup::snapshot::objects::{ResourceDifference, count_encrypted, diff_revisions};
-use kopsrun_backup::{ArchivedHost, BackupSet, PlainFile, ProviderKey, SetListing};
+use kopsrun_backup::store::{self, ListingDepth};
+use kopsrun_backup::{ArchivedHost, BackupSet, KnownCluster, PlainFile, ProviderKey, SetListing};
 use kopsrun_cluster::host_access::HostAccess;
-use kopsrun_facts::backup_catalog::SetCatalog;
+use kopsrun_facts::backup_catalog::{self, SetCatalog};
 use kopsrun_facts::encryption::EncryptionFile;
 use kopsrun_facts::etcd::etcd_service::EtcdService;
 use kopsrun_facts::etcd::{connect_all, status};
-use kopsrun_facts::recent_backup;
+use kopsrun_facts::{cluster_identity, recent_backup};
 use kopsrun_step_engine::OperationError;
 use kopsrun_tools::backup::{backup_locations, read_set_encryption, snapshot};
 use std::collections::BTreeMap;
@@ -33,6 +34,45 @@ impl ClusterState {
         })
     }
 
+    /// Returns the newest backup sets of this cluster, on the controller and in the stores. That is
+    /// enough for a report, but not to choose data.
+    pub fn newest_sets(&self) -> PlanResult<&SetCatalog> {
+        // A recording has only the whole catalogue.
+        if self.is_recorded() || self.is_for_report() {
+            return self.all_sets();
+        }
+        let cluster = self.expected_cluster()?.cloned();
+        self.observe(&["backup_sets", "newest"], async move |reader| {
+            SetCatalog::read_newest(&reader.site.places(), cluster.as_ref()).await
+        })
+    }
+
+    /// Returns the LOST notes for a restore of `set`: the cluster's newer sets, and all that can't be read.
+    pub fn describe_newer_sets(
+        &self,
+        set: &BackupSet,
+        known: Option<&KnownCluster>,
+    ) -> PlanResult<Vec<String>> {
+        let catalog = self.all_sets()?;
+        let print = cluster_identity::find_fingerprint(set);
+        let sets = catalog.list_history(known, print.as_slice());
+        Ok(catalog.describe_newer_data(&sets, set.manifest.revision()))
+    }
+
+    /// Returns why no intact copy of the set can be had, or `None` if the controller has one now.
+    /// A report doesn't read the files of sets, and so finds no damage.
+    pub fn set_damage(&self, name: &str) -> PlanResult<Option<&str>> {
+        let key = ["set_damage", name];
+        if (self.is_recorded() || self.is_for_report()) && !self.has_fact(&key) {
+            return Ok(None);
+        }
+        let name = name.to_owned();
+        self.observe_secret(&key, async move |reader| {
+            backup_catalog::find_damage(&reader.site.places(), &name, reader.require_run()?).await
+        })
+        .map(Option::as_deref)
+    }
+
     /// Returns the name of a verified backup set of this cluster that is not older than `limit`,
     /// or refuses.
     pub fn require_recent_backup(&self, limit: Duration) -> PlanResult<String> {
@@ -46,7 +86,7 @@ impl ClusterState {
         if let Ok(set) = find_recent(on_controller?) {
             return Ok(set);
         }
-        Ok(find_recent(self.all_sets()?)?)
+        Ok(find_recent(self.newest_sets()?)?)
     }
 
     /// Returns the backup set of this name, or refuses if there is none. A set that is only in a
@@ -54,7 +94,7 @@ impl ClusterState {
     pub fn backup_set(&self, name: &str) -> PlanResult<&BackupSet> {
         let wanted = name.to_owned();
         let set = self.observe_secret(&["backup_set", name], async move |reader| {
-            backup_locations::find_set(&reader.site.places(), &wanted, reader.require_run()?).await
+            backup_catalog::find_set(&reader.site.places(), &wanted, reader.require_run()?).await
         })?;
         let set = set.as_ref();
         Ok(set.ok_or_else(|| backup_locations::describe_missing_set(name))?)
@@ -68,13 +108,15 @@ impl ClusterState {
     pub fn controller_set(&self, name: &str) -> PlanResult<Option<&BackupSet>> {
         let wanted = name.to_owned();
         self.observe_secret(&["controller_set", name], async move |reader| {
-            let SetListing { sets, damaged } = kopsrun_backup::list(&reader.site.backups)?;
-            if let Some((_, error)) = damaged.iter().find(|(set, _)| *set == wanted) {
+            let depth = ListingDepth::Named(&wanted);
+            let SetListing { mut sets, damaged } =
+                store::list_controller_sets(&reader.site.backups, depth).await?;
+            if let Some((_, error)) = damaged.first() {
                 return Err(OperationError::new(format!(
                     "{wanted} can't be restored: {error}"
                 )));
             }
-            Ok(sets.into_iter().find(|set| set.manifest.set == wanted))
+            Ok(sets.pop())
         })
         .map(Option::as_ref)
     }

@@ -54,6 +54,21 @@ impl ClusterState {
         .map(Option::as_ref)
     }
 
+    /// Returns true if the running etcd has the id and CAs of `known`, but provably other data.
+    pub fn has_other_data(&self, known: &KnownCluster) -> PlanResult<bool> {
+        if known.witness.is_none() || known.fingerprint.kube_system_uid.is_some() {
+            return Ok(false);
+        }
+        let known = known.clone();
+        let id = self.etcd()?.cluster_id;
+        self.observe(&["has_other_data"], async move |reader| {
+            let etcd = reader.etcd().await?;
+            let now = cluster_identity::live(etcd, id).await;
+            Ok(cluster_identity::has_other_data(etcd, &known, &now).await)
+        })
+        .copied()
+    }
+
     /// Returns the identity by which run records are matched with this cluster.
     pub fn run_identity(&self) -> PlanResult<&RunIdentity> {
         self.observe(&["run_identity"], async |reader| {

@@ -48,7 +48,7 @@ pub async fn take(
             })
         }))
         .collect();
-    Ok(kopsrun_backup::take(
+    let set = kopsrun_backup::take(
         &site.backups,
         paths,
         &etcd,
@@ -57,7 +57,9 @@ pub async fn take(
         seal,
         sink,
     )
-    .await?)
+    .await?;
+    crate::backup::store_copies::note_new_set(&site.places(), &set)?;
+    Ok(set)
 }
 
 /// Options of `restore certs`.

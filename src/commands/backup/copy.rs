@@ -6,8 +6,9 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
+use crate::facts::backup_catalog;
 use crate::journal::{EventSink, RunEnd, RunEvent};
-use crate::tools::backup::backup_locations;
+use crate::tools::backup::store_copies;
 use clap::Args;
 
 const EXAMPLES: &str = "\
@@ -50,10 +51,10 @@ pub(super) fn run(args: &CopyBackupArgs, context: &CommandContext) -> Result<u8,
         let mut lines = Vec::new();
         let mut failed = false;
         for name in &sets {
-            let set = backup_locations::find_set(&places, name, &record).await?;
+            let set = backup_catalog::find_set(&places, name, &record).await?;
             let set = set.ok_or_else(|| set_not_found(name))?;
             let copies =
-                backup_locations::copy(&places, &set, args.plain, &record, &context.cancel).await;
+                store_copies::copy(&places, &set, args.plain, &record, &context.cancel).await;
             let (line, is_everywhere) = describe_copies(&copies);
             failed |= !is_everywhere;
             lines.push(format!("{name}: {line}"));

@@ -12,8 +12,7 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::cli::skip_check::{SafetyCheck, SkippedChecks, offer_checks};
-use crate::facts::{backup_catalog, cluster_identity};
-use crate::step_engine::cluster_site::ClusterSite;
+use crate::facts::cluster_identity;
 use crate::step_engine::wording::count_of;
 use crate::tools::{backup, backup_certs};
 use clap::{Args, ValueEnum};
@@ -65,7 +64,7 @@ pub(super) struct BackupJobArgs {
     pub(super) drill: bool,
     /// Then remove old sets, but keep these, such as last=3,daily=14
     ///
-    /// See `kopsrun backup prune`. Nothing is removed if the new set is incomplete or fails its drill.
+    /// See `kopsrun backup prune`. Nothing is removed if the new set can't bring the cluster back, or fails its drill.
     #[arg(long, value_name = "POLICY")]
     pub(super) keep: Option<RetentionPolicy>,
     #[command(flatten)]
@@ -97,39 +96,39 @@ impl CreateBackupArgs {
 pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     args.check_part()?;
     let (created, set) = create_set(args, context)?;
-    let mut code = created;
+    let Some(set) = set else {
+        return Ok(created);
+    };
+    if context.cancel.is_cancelled() {
+        return Ok(created);
+    }
 
     // A set that lacks a host or a copy is still worth verifying.
-    if let Some(set) = set
-        && args.job.drill
-        && !context.cancel.is_cancelled()
+    let mut code = 0;
+    if args.job.drill {
+        let drill = DrillArgs::for_set(set.manifest.set.clone(), args.operation.clone(), context);
+        code = super::drill::run(&drill, &[], context)?;
+    }
+
+    // Each location keeps its own newest sets, and a full store gets room only by pruning.
+    if let Some(keep) = args.job.keep
+        && code == 0
+        && !set.manifest.lacks_essentials()
     {
-        let drill = DrillArgs::for_set(set.manifest.set, args.operation.clone(), context);
-        let drilled = super::drill::run(&drill, &[], context)?;
-        code = code.max(drilled);
-
-        // The drill's "done" must not be the last line of a backup that has failed.
-        if drilled == 0 && created == ExitKind::Failed.code() {
-            let why = "the backup set passed its drill, but the backup is incomplete: see above";
-            let mut failure = CliFailure::new(ExitKind::Failed, why);
-            if args.job.keep.is_some() {
-                failure = failure.hint("no old backup set was removed");
-            }
-            return Err(failure);
-        }
+        let prune = PruneBackupsArgs {
+            keep,
+            plan: false,
+            operation: args.operation.clone(),
+        };
+        code = super::prune::run(&prune, &[], context)?;
     }
 
-    match args.job.keep {
-        Some(keep) if code == 0 => {
-            let prune = PruneBackupsArgs {
-                keep,
-                plan: false,
-                operation: args.operation.clone(),
-            };
-            super::prune::run(&prune, &[], context)
-        }
-        _ => Ok(code),
+    // The "done" of a later part must not be the last line of a backup that has failed.
+    if code == 0 && created != 0 && (args.job.drill || args.job.keep.is_some()) {
+        let why = "a backup set was taken, but the backup is incomplete: see above";
+        return Err(CliFailure::new(ExitKind::Failed, why));
     }
+    Ok(code.max(created))
 }
 
 /// Creates the set and copies it to the stores. Returns the exit code, and the set if there is one.
@@ -148,10 +147,6 @@ fn create_set(
     )?;
 
     block_on(context, async {
-        let replaces_key = matches!(key, KeyChoice::New(_))
-            && !context.interactive
-            && has_sets_of_other_keys(&site).await;
-
         let taken = async {
             if args.skipped.contains(SafetyCheck::ClusterIdentity) {
                 Box::pin(cluster_identity::forget_lost_cluster(&site)).await?;
@@ -177,10 +172,12 @@ fn create_set(
         })
         .await?;
 
-        if code == 0 && replaces_key {
+        // Nobody has seen the new key, and it may be lost with this job.
+        let is_key_unseen = matches!(key, KeyChoice::New(_)) && !context.interactive;
+        if taken.is_ok() && is_key_unseen && !site.stores.is_empty() {
             let file = context.backup_key().identity_file();
             let why = format!(
-                "the backup set was copied, but only the new key {} opens it, and the store has sets of another key",
+                "the backup set was taken, but only the new key {} opens it",
                 file.display()
             );
             return Err(CliFailure::new(ExitKind::Failed, why)
@@ -189,20 +186,6 @@ fn create_set(
         }
         Ok((code, taken.ok()))
     })
-}
-
-/// Returns whether a store has encrypted sets. If the key is new, that indicates a job that loses
-/// its key after each run. Unreadable sets count too, such as those that another controller signed.
-async fn has_sets_of_other_keys(site: &ClusterSite) -> bool {
-    let listed = backup_catalog::list_locations(&site.places()).await;
-    let listings = listed.map(|(listings, _)| listings).unwrap_or_default();
-    listings
-        .iter()
-        .filter(|listing| listing.store.is_some())
-        .any(|listing| {
-            let mut sets = listing.found.sets.iter();
-            !listing.found.damaged.is_empty() || sets.any(|set| set.manifest.encryption().is_some())
-        })
 }
 
 /// Describes a new backup set for the final message of the run.

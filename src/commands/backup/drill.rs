@@ -11,6 +11,7 @@ use crate::cli::stderr_progress::StderrProgress;
 use crate::cli::values::parse_version;
 use crate::cli::{run_record, set_objects};
 use crate::cluster::ReleaseVersion;
+use crate::facts::backup_catalog;
 use crate::journal::{EventSink, RunEnd};
 use crate::step_engine::cluster_site::ClusterSite;
 use crate::step_engine::hint::{suggest_command, suggest_options};
@@ -110,7 +111,7 @@ impl DrillArgs {
             let Some(name) = name else {
                 return Ok(None);
             };
-            Ok(backup_locations::find_set(&places, &name, &StderrProgress).await?)
+            Ok(backup_catalog::find_set(&places, &name, &StderrProgress).await?)
         })?;
         set.ok_or_else(|| match &self.set {
             Some(name) => set_not_found(name),

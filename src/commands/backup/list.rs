@@ -2,13 +2,14 @@
 
 use super::{fail_if_unlisted, find_set, report_damaged, set_not_found};
 use crate::backup::manifest::{SetRecipients, SnapshotManifest};
+use crate::backup::store::ListingDepth;
 use crate::backup::{BackupSet, DrillVerification};
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
-use crate::facts::backup_catalog::{self, LocationListing};
+use crate::facts::backup_catalog::{self, SetCopies, merge_listings};
 use crate::output::color::LineTone;
 use crate::output::report::{ReportText, format_age};
 use crate::output::table::TextTable;
@@ -81,41 +82,8 @@ pub(super) struct FetchBackupArgs {
     operation: OperationArgs,
 }
 
-/// A backup set, the locations that have it, and its verification from any of them.
-struct CatalogueEntry<'a> {
-    set: &'a BackupSet,
-    places: Vec<&'a str>,
-    verification: Option<DrillVerification>,
-}
-
-/// Merges the listings into one entry per backup set, the oldest first.
-fn entries(listings: &[LocationListing]) -> Vec<CatalogueEntry<'_>> {
-    let mut entries: Vec<CatalogueEntry<'_>> = Vec::new();
-    for location_listing in listings {
-        for set in &location_listing.found.sets {
-            let same = |entry: &&mut CatalogueEntry<'_>| entry.set.manifest == set.manifest;
-            match entries.iter_mut().find(same) {
-                Some(entry) => {
-                    entry.places.push(location_listing.place());
-                    entry.verification = entry
-                        .verification
-                        .take()
-                        .or_else(|| set.read_verification());
-                }
-                None => entries.push(CatalogueEntry {
-                    set,
-                    places: vec![location_listing.place()],
-                    verification: set.read_verification(),
-                }),
-            }
-        }
-    }
-    entries.sort_by_key(|entry| entry.set.manifest.taken);
-    entries
-}
-
 /// Returns the set's manifest as JSON, with its verification and its locations added.
-fn document(entry: &CatalogueEntry<'_>) -> Result<serde_json::Value, CliFailure> {
+fn document(entry: &SetCopies<'_>) -> Result<serde_json::Value, CliFailure> {
     let mut document = serde_json::to_value(&entry.set.manifest).map_err(CliFailure::internal)?;
     document["verified"] =
         serde_json::to_value(&entry.verification).map_err(CliFailure::internal)?;
@@ -126,9 +94,9 @@ fn document(entry: &CatalogueEntry<'_>) -> Result<serde_json::Value, CliFailure>
 pub(super) fn list(args: &ListBackupsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let places = args.operation.places(context)?;
     let (listings, listing_errors) = block_on(context, async {
-        Ok(backup_catalog::list_locations(&places).await?)
+        Ok(backup_catalog::list_locations(&places, ListingDepth::All).await?)
     })?;
-    let entries = entries(&listings);
+    let entries = merge_listings(&listings);
 
     if context.format == OutputFormat::Json {
         let all: Result<Vec<_>, _> = entries.iter().map(document).collect();
@@ -145,7 +113,7 @@ pub(super) fn list(args: &ListBackupsArgs, context: &CommandContext) -> Result<u
         }
 
         let known = crate::backup::KnownClusters::read(&places.here).unwrap_or_default();
-        for CatalogueEntry { set, .. } in &entries {
+        for SetCopies { set, .. } in &entries {
             if let Some((then, now)) = crate::facts::cluster_identity::find_version_gap(set, &known)
             {
                 let text = format!(
@@ -166,7 +134,7 @@ pub(super) fn list(args: &ListBackupsArgs, context: &CommandContext) -> Result<u
     fail_if_unlisted(listing_errors)
 }
 
-fn draw_list(entries: &[CatalogueEntry<'_>]) -> ReportText {
+fn draw_list(entries: &[SetCopies<'_>]) -> ReportText {
     let mut report = ReportText::default();
     if entries.is_empty() {
         return report;
@@ -181,15 +149,18 @@ fn draw_list(entries: &[CatalogueEntry<'_>]) -> ReportText {
         "STATE",
         "LOCATIONS",
     ]);
-    for CatalogueEntry {
+    for SetCopies {
         set,
         places,
         verification,
+        failed,
     } in entries
     {
         let manifest = &set.manifest;
         let (tone, state) = match (&manifest.snapshot, verification) {
+            _ if !set.is_whole() => (LineTone::Bad, "DAMAGED".to_owned()),
             (None, _) => (LineTone::Plain, String::new()),
+            (Some(_), None) if failed.is_some() => (LineTone::Bad, "DRILL FAILED".to_owned()),
             (Some(_), None) => (LineTone::ATTENTION, "unverified".to_owned()),
             (Some(_), Some(verification)) => (LineTone::Good, describe_state(set, verification)),
         };
@@ -250,19 +221,19 @@ pub(super) fn show(args: &ShowBackupArgs, context: &CommandContext) -> Result<u8
         return super::diff::print_object(args, key, context);
     }
 
+    let wanted = args.operation.resolve_set(&args.set, context)?;
     let places = args.operation.places(context)?;
     let (listings, listing_errors) = block_on(context, async {
-        Ok(backup_catalog::list_locations(&places).await?)
+        Ok(backup_catalog::list_locations(&places, ListingDepth::Named(&wanted)).await?)
     })?;
-    let entries = entries(&listings);
 
-    let wanted = args.operation.resolve_set(&args.set, context)?;
-    let Some(entry) = entries.iter().find(|e| e.set.manifest.set == wanted) else {
+    let entries = merge_listings(&listings);
+    let Some(entry) = entries.last() else {
         drop(entries);
         let damaged = listings
             .into_iter()
             .flat_map(|location_listing| location_listing.found.damaged);
-        report_damaged(damaged.filter(|(name, _)| *name == args.set).collect())?;
+        report_damaged(damaged.collect())?;
         fail_if_unlisted(listing_errors)?;
         return Err(set_not_found(&args.set));
     };
@@ -277,7 +248,7 @@ pub(super) fn show(args: &ShowBackupArgs, context: &CommandContext) -> Result<u8
 }
 
 /// Builds the text of `backup show`. `here` is the controller's directory of backup sets.
-fn text(entry: &CatalogueEntry<'_>, here: &Path) -> Result<String, std::fmt::Error> {
+fn text(entry: &SetCopies<'_>, here: &Path) -> Result<String, std::fmt::Error> {
     let manifest = &entry.set.manifest;
     let mut out = String::new();
     let line = |out: &mut String, name: &str, value: String| writeln!(out, "{name:<12}{value}");
@@ -338,6 +309,9 @@ fn text(entry: &CatalogueEntry<'_>, here: &Path) -> Result<String, std::fmt::Err
             &mut out,
             "state",
             match &entry.verification {
+                None if entry.failed.is_some() => {
+                    "DRILL FAILED, to see why: kopsrun backup drill".to_owned()
+                }
                 None => "unverified, to verify it: kopsrun backup drill".to_owned(),
                 Some(verification) => format!(
                     "VERIFIED {} with etcd {}, ready after {:.1} s{}",

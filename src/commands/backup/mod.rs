@@ -13,6 +13,7 @@ mod schedule;
 mod trust;
 mod verify;
 
+use crate::backup::manifest::SetGap;
 use crate::backup::store::CopyOutcome;
 use crate::backup::{self, BackupError, BackupSet};
 use crate::cli::block_on;
@@ -21,13 +22,14 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::cli::stderr_progress::StderrProgress;
+use crate::facts::backup_catalog;
 use crate::journal::{EventSink, RecordedRun, RunEnd};
 use crate::language::inventory::UnknownNamePolicy;
 use crate::step_engine::OperationError;
 use crate::step_engine::cluster_site::BackupLocations;
 use crate::step_engine::cluster_site::ClusterSite;
-use crate::step_engine::hint::{OperatorHint, suggest_command};
-use crate::tools::backup::backup_locations;
+use crate::step_engine::hint::{OperatorHint, suggest_command, suggest_options};
+use crate::tools::backup::store_copies;
 use clap::{Args, Subcommand};
 
 /// Create, verify and manage backup sets
@@ -102,8 +104,8 @@ fn begin(
 
 /// Name of the file in the run record that holds the path of the backup set that the run created.
 pub(super) const TAKEN: &str = "set";
-/// Name of a marker file in the run record. It exists if all stores have the set and its snapshot
-/// can be restored, even if some hosts are missing.
+/// Name of a marker file in the run record. It exists if all stores have the set and it can
+/// bring the cluster back, even if some hosts are missing.
 pub(super) const USABLE: &str = "set-is-usable";
 
 /// Copies the new set to the stores, records the end of the run, and returns the exit code. If the
@@ -125,7 +127,7 @@ async fn finish(
             // A new set is plain only with --plain.
             let is_plain = set.manifest.encryption().is_none();
             let (copies, everywhere) = describe_copies(
-                &backup_locations::copy(places, set, is_plain, record, &context.cancel).await,
+                &store_copies::copy(places, set, is_plain, record, &context.cancel).await,
             );
             if !everywhere {
                 let plain = if is_plain { "--plain" } else { "" };
@@ -158,7 +160,11 @@ async fn finish(
                     "kopsrun backup create --path FILE",
                 ));
             }
-            let is_usable = everywhere && !set.manifest.lacks_keys();
+            if set.manifest.gaps.contains(&SetGap::ControlPlane) {
+                next.push("put the control-plane nodes into the group kube_control_plane and into --limit".into());
+                next.push(suggest_options("for etcd's data alone, add", "--only etcd"));
+            }
+            let is_usable = everywhere && !set.manifest.lacks_essentials();
             if is_usable && !missing.is_empty() && set.manifest.snapshot.is_some() {
                 next.push("the etcd snapshot is whole, and can be restored; to leave a dead host out: --limit '!HOST'".into());
             }
@@ -216,7 +222,7 @@ fn find_set(
     let name = &operation.resolve_set(name, context)?;
     let places = operation.places(context)?;
     let found = block_on(context, async {
-        Ok(backup_locations::find_set(&places, name, &StderrProgress).await?)
+        Ok(backup_catalog::find_set(&places, name, &StderrProgress).await?)
     });
     found?.ok_or_else(|| set_not_found(name))
 }

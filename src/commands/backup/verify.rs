@@ -2,6 +2,7 @@
 //! controller and in the stores.
 
 use super::{fail_if_unlisted, report_damaged, set_not_found};
+use crate::backup::store::ListingDepth;
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -31,7 +32,11 @@ pub(super) fn run(
     let wanted = |name: &str| sets.is_empty() || sets.iter().any(|set| set == name);
 
     let (lines, damaged, listing_errors) = block_on(context, async {
-        let (listings, mut listing_errors) = backup_catalog::list_locations(&places).await?;
+        let depth = match sets.as_slice() {
+            [name] => ListingDepth::Named(name),
+            _ => ListingDepth::All,
+        };
+        let (listings, mut listing_errors) = backup_catalog::list_locations(&places, depth).await?;
         let mut lines = Vec::new();
         let mut damaged = Vec::new();
         for location_listing in listings {

@@ -89,8 +89,9 @@ pub(super) fn copies_lie_on_a_disk_and_on_another_host(lab: &TestLab) {
     );
     lab.sh("node3", "mv /home/ops/away /home/ops/sets");
     let new = sets(lab).pop().expect("a set");
-    lab.succeed(&["backup", "copy", &new])
-        .says(0, &["copied to", "already"]);
+    // The copy of any set catches up with those that a store has missed.
+    lab.succeed(&["backup", "copy", &set])
+        .says(0, &[&format!("{new} was copied to {BOX}")]);
 
     // Each place lets go by itself; the one proven set stays in all.
     let rule = ["backup", "prune", "--keep", "last=1,verified=1"];
@@ -112,5 +113,5 @@ pub(super) fn copies_lie_on_a_disk_and_on_another_host(lab: &TestLab) {
     // A job in a container has a new home directory each time.
     fs::remove_dir_all(lab.state().join("backup-key")).expect("removed");
     lab.kopsrun(&["backup", "create"])
-        .says(2, &["the store has sets of another key", "--recipient"]);
+        .says(2, &["only the new key", "--recipient"]);
 }

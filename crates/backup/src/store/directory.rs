@@ -110,6 +110,20 @@ impl BackupStore for DirectoryStore {
         Some(&self.root)
     }
 
+    fn list_folders(&self) -> BoxFuture<'_, io::Result<Vec<String>>> {
+        Box::pin(async move {
+            self.require_root()?;
+            let mut folders = Vec::new();
+            for entry in fs::read_dir(&self.root)? {
+                let entry = entry?;
+                if entry.file_type()?.is_dir() {
+                    folders.push(entry.file_name().to_string_lossy().into_owned());
+                }
+            }
+            Ok(folders)
+        })
+    }
+
     fn list<'a>(&'a self, set: Option<&'a str>) -> BoxFuture<'a, io::Result<Vec<StoredObject>>> {
         Box::pin(async move {
             let mut found = Vec::new();
@@ -118,13 +132,8 @@ impl BackupStore for DirectoryStore {
                 return Ok(found);
             }
 
-            self.require_root()?;
-            for entry in fs::read_dir(&self.root)? {
-                let entry = entry?;
-                if entry.file_type()?.is_dir() {
-                    let folder = entry.file_name().to_string_lossy().into_owned();
-                    skip_foreign(&folder, self.files(&folder, &mut found))?;
-                }
+            for folder in self.list_folders().await? {
+                skip_foreign(&folder, self.files(&folder, &mut found))?;
             }
             Ok(found)
         })

@@ -3,20 +3,26 @@
 
 mod copy;
 mod directory;
+mod download;
+mod listing;
 mod location;
 mod pending_transfer;
 mod remote_sets;
 mod repair;
 mod s3;
 mod sftp;
+mod uncopied;
 
 pub use copy::{CopyOutcome, copy};
 pub use directory::DirectoryStore;
+pub use download::download;
+pub use listing::{ListingDepth, list_controller_sets, list_sets};
 pub use location::StoreLocation;
-pub use remote_sets::{check, contains, download, list_sets, manifest, remove, sync_verification};
+pub use remote_sets::{check, contains, manifest, remove, sync_verification};
 pub use repair::{repair, repair_manifest};
 pub use s3::{BucketSettings, S3Store};
 pub use sftp::SftpStore;
+pub use uncopied::{UncopiedSet, UncopiedSets};
 
 use crate::backup_set::is_named_like_set;
 use futures::future::BoxFuture;
@@ -54,6 +60,9 @@ pub trait BackupStore: Send + Sync {
     fn host(&self) -> Option<&str> {
         None
     }
+
+    /// Lists the names of the store's folders, without looking into them.
+    fn list_folders(&self) -> BoxFuture<'_, io::Result<Vec<String>>>;
 
     /// Lists the files of one set, or of all sets.
     fn list<'a>(&'a self, set: Option<&'a str>) -> BoxFuture<'a, io::Result<Vec<StoredObject>>>;

@@ -1,29 +1,22 @@
-//! Lists, checks, downloads and removes the sets in a store.
+//! Checks and removes the sets in a store, and downloads single files of them.
 
 use super::copy::{CopyProgress, OnDisk, UploadReader, drain, put, upload_signature};
+use super::listing::if_there;
 use super::pending_transfer::{self, TransferNote};
 use super::{BackupStore, is_plain};
 use crate::backup_set::{
-    BackupSet, IncompleteSet, MANIFEST, MAX_MANIFEST_BYTES, SetListing, list_as, parse_manifest,
-    prepare_private, private_file,
+    BackupSet, MANIFEST, MAX_MANIFEST_BYTES, parse_manifest, prepare_private, private_file,
 };
 use crate::error::BackupError;
 use crate::manifest::SetManifest;
-use crate::progress::ProgressMeter;
 use crate::set_directory::SetDirectory;
 use crate::sign::{self, SetSigner};
 use crate::verification;
 use futures::{StreamExt, TryStreamExt, stream};
-use kopsrun_journal::EventSink;
 use kopsrun_safe_types::foreign::JoinName;
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use tokio::io::AsyncReadExt;
-
-/// The number of manifests and verifications that are downloaded concurrently.
-const AT_ONCE: usize = 16;
 
 /// Reads a small file into memory.
 pub(super) async fn read_small_file(
@@ -38,81 +31,6 @@ pub(super) async fn read_small_file(
         .read_to_end(&mut text)
         .await?;
     Ok(text)
-}
-
-/// Lists the sets in a store. Only their manifests and verifications are downloaded, into `scratch`. A set without a trusted signature or
-/// with a missing file is listed as damaged.
-///
-/// # Errors
-/// The store fails, or `scratch` can't be written.
-pub async fn list_sets(
-    store: &dyn BackupStore,
-    here: &SetDirectory,
-    scratch: &Path,
-) -> Result<SetListing, BackupError> {
-    let failed = BackupError::store(store);
-    let objects = store.list(None).await.map_err(&failed)?;
-    let sets: BTreeSet<&str> = objects.iter().map(|object| object.set.as_str()).collect();
-    for set in sets.into_iter().filter(|set| is_plain(set)) {
-        fs::create_dir(scratch.entry(set)).map_err(BackupError::io(scratch))?;
-    }
-
-    let sizes: BTreeMap<(&str, &str), u64> = objects
-        .iter()
-        .map(|object| ((&*object.set, &*object.file), object.size))
-        .collect();
-
-    let mut wanted = objects.clone();
-    let small_files = [MANIFEST, verification::FILE]
-        .map(|file| [file.to_owned(), sign::signature_file(file)])
-        .concat();
-    wanted.retain(|object| is_plain(&object.set) && small_files.contains(&object.file));
-    stream::iter(wanted)
-        .map(|object| async move {
-            // The files are not checked yet and may be huge, so they go to disk instead of memory.
-            let mut from = store
-                .read(&object.set, &object.file)
-                .await?
-                .take(MAX_MANIFEST_BYTES);
-            let mut into =
-                tokio::fs::File::create(scratch.entry(&object.set).entry(&object.file)).await?;
-            tokio::io::copy(&mut from, &mut into).await.map(drop)
-        })
-        .buffer_unordered(AT_ONCE)
-        .try_collect::<()>()
-        .await
-        .map_err(&failed)?;
-
-    let origin = Path::new(store.name());
-    let mut manifests = here.at(scratch.to_owned());
-    manifests.has_only_manifests = true;
-    let mut found = list_as(&manifests, origin)?;
-
-    for set in std::mem::take(&mut found.sets) {
-        let name = &set.manifest.set;
-        let mut files = set.manifest.files().into_iter();
-        match files.find(|file| !sizes.contains_key(&(name, &file.name))) {
-            None => {
-                // A set with a file of the wrong size is not verified. This revokes only the copy
-                // of the verification in `scratch`.
-                if !set
-                    .manifest
-                    .has_all_files(&|file| sizes.get(&(name, file)).copied())
-                {
-                    set.revoke()?;
-                }
-                found.sets.push(set);
-            }
-            Some(file) => {
-                let path = origin.entry(name).entry(&file.name);
-                let reason = "it is missing, but the manifest lists it".to_owned();
-                found
-                    .damaged
-                    .push((name.clone(), BackupError::Damaged { path, reason }));
-            }
-        }
-    }
-    Ok(found)
 }
 
 /// Returns a set's manifest without checking its signature, so that the operator can decide whether to trust it.
@@ -177,7 +95,7 @@ pub(super) async fn find_damaged(
     Ok(wrong.into_iter().flatten().collect())
 }
 
-/// Copies the set's verification to the store, or removes a revoked one. It does nothing if the store lacks the set.
+/// Copies the result of the set's last drill to the store, and removes a revoked verification. It does nothing if the store lacks the set.
 ///
 /// # Errors
 /// The store fails, or the verification can't be signed.
@@ -191,8 +109,18 @@ pub async fn sync_verification(
     let files = store.list(Some(name)).await.map_err(&failed)?;
     let is_stored = |name: &str| files.iter().any(|object| object.file == name);
 
+    if !is_stored(MANIFEST) {
+        return Ok(());
+    }
+    if let Some(time) = set.read_failure()
+        && set.read_verification().is_none()
+    {
+        let text = time.to_string();
+        let sent = put(store, name, verification::FAILURE_FILE, text.as_bytes()).await;
+        sent.map_err(&failed)?;
+    }
+
     let result = match set.read_verification() {
-        _ if !is_stored(MANIFEST) => Ok(()),
         Some(verification) => {
             upload_signature(
                 store,
@@ -210,43 +138,6 @@ pub async fn sync_verification(
         None => Ok(()),
     };
     result.map_err(failed)
-}
-
-/// Downloads a set into the directory of sets. It appears there only after every file has matched the manifest.
-///
-/// # Errors
-/// The name is invalid, the store fails, the set is untrusted or damaged, or it can't be written.
-pub async fn download(
-    store: &dyn BackupStore,
-    name: &str,
-    here: &SetDirectory,
-    sink: &dyn EventSink,
-) -> Result<BackupSet, BackupError> {
-    let failed = BackupError::store(store);
-    if !is_plain(name) {
-        return Err(failed(io::Error::other(format!(
-            "'{name}' is not a valid backup set name"
-        ))));
-    }
-
-    let new_set = IncompleteSet::with_name(here, name)?;
-    let signer = &here.signer;
-    let manifest = download_manifest(store, name, signer, &new_set.part).await?;
-
-    let files = manifest.files();
-    let sizes = store.list(Some(name)).await.map_err(&failed)?;
-    let meter = ProgressMeter::new(sink, &format!("from {}: ", store.name()));
-    let watch = CopyProgress {
-        meter: &meter,
-        total: sizes.iter().map(|object| object.size).sum(),
-    };
-    for file in &files {
-        let path = new_set.part.entry(&file.name);
-        download_file(store, &manifest, file, &path, Some(watch)).await?;
-    }
-    download_verification(store, name, signer, &new_set.part).await?;
-
-    new_set.publish(manifest)
 }
 
 /// Copies the store's manifest of a set into `dir`. Fails unless it has a trusted signature.
@@ -322,14 +213,6 @@ pub(super) async fn download_verification(
         signer.write_signed(dir, verification::FILE, &text)?;
     }
     Ok(())
-}
-
-/// Turns the error `NotFound` into `None`.
-fn if_there(read: io::Result<Vec<u8>>) -> io::Result<Option<Vec<u8>>> {
-    match read {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        read => read.map(Some),
-    }
 }
 
 /// Removes a set from a store. The manifest is removed first, so a half-removed set is never

@@ -12,7 +12,8 @@ use kopsrun_safe_types::foreign::JoinName;
 use std::sync::Arc;
 
 /// Reads the set, and takes each damaged file from the first store that has it intact. A file that
-/// no store can supply stays as it is. `sink` is warned of both.
+/// no store can supply stays as it is. `sink` is warned of both. Returns the damage that is left, or
+/// `None` if the set is intact.
 ///
 /// # Errors
 /// The controller's directory of sets can't be read.
@@ -20,22 +21,21 @@ pub async fn repair(
     set: &BackupSet,
     stores: &[Arc<dyn BackupStore>],
     sink: &dyn EventSink,
-) -> Result<(), BackupError> {
-    if stores.is_empty() {
-        return Ok(());
-    }
+) -> Result<Option<String>, BackupError> {
     let name = &set.manifest.set;
     let damaged = find_damaged_here(set).await?;
-    let mut is_intact = true;
+    let mut left = None;
     for (file, why) in &damaged {
         let what = format!("{name}/{} is damaged on the controller ({why})", file.name);
-        is_intact &= try_stores(stores, &what, sink, |store| replace_file(set, file, store)).await;
+        if !try_stores(stores, &what, sink, |store| replace_file(set, file, store)).await {
+            left = Some(what);
+        }
     }
 
     // The verification may be damaged itself, or revoked because of the damage.
     let was_verified = !damaged.is_empty() || set.dir.entry(verification::FILE).exists();
-    if !is_intact || !was_verified {
-        return Ok(());
+    if left.is_some() || !was_verified {
+        return Ok(left);
     }
 
     for store in stores {
@@ -45,7 +45,7 @@ pub async fn repair(
                 download_verification(store.as_ref(), name, signer, &set.dir).await;
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Replaces the unusable manifest of the controller's set `name` by a trusted one from a store.

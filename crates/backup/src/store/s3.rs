@@ -230,6 +230,17 @@ impl BackupStore for S3Store {
         &self.name
     }
 
+    fn list_folders(&self) -> BoxFuture<'_, io::Result<Vec<String>>> {
+        Box::pin(async move {
+            let (client, bucket) = self.client()?;
+            let root = bucket.object_path("", "");
+            let listed = client.list_with_delimiter(Some(&root)).await;
+            let folders = listed.map_err(server_error)?.common_prefixes;
+            let names = folders.iter().filter_map(Path::filename);
+            Ok(names.map(str::to_owned).collect())
+        })
+    }
+
     fn list<'a>(&'a self, set: Option<&'a str>) -> BoxFuture<'a, io::Result<Vec<StoredObject>>> {
         Box::pin(async move {
             let (client, bucket) = self.client()?;

@@ -177,6 +177,10 @@ impl BackupStore for SftpStore {
         Some(self.link.name())
     }
 
+    fn list_folders(&self) -> BoxFuture<'_, io::Result<Vec<String>>> {
+        Box::pin(self.sets())
+    }
+
     fn list<'a>(&'a self, set: Option<&'a str>) -> BoxFuture<'a, io::Result<Vec<StoredObject>>> {
         Box::pin(async move {
             if let Some(set) = set {

@@ -5,6 +5,7 @@ pub(crate) mod cluster_lock;
 mod cluster_view;
 pub(crate) mod compare_and_swap;
 pub(crate) mod compare_data;
+pub mod data_witness;
 pub(crate) mod etcd_client;
 pub(crate) mod etcd_endpoint;
 pub mod etcd_flags;

@@ -1,95 +1,34 @@
-//! Lists the backup sets on the controller and in the stores, and puts them in one order.
+//! The catalogue of backup sets: the one answer to which sets exist, where, and in which state.
+//! A location or a set that can't be read is part of that answer.
+
+mod locations;
+mod newer_data;
+
+pub use locations::{
+    LocationListing, SetCopies, find_damage, find_set, list_locations, merge_listings,
+};
 
 use crate::cluster_identity;
-use futures::future::join_all;
 use jiff::Timestamp;
 use kopsrun_backup::manifest::{NodeArchive, SetManifest};
-use kopsrun_backup::store::{self, BackupStore};
+use kopsrun_backup::store::ListingDepth;
 use kopsrun_backup::{
-    BackupError, BackupSet, ClusterFingerprint, DrillVerification, KnownCluster, SetDirectory,
-    SetListing, UnpackDirectory,
+    BackupSet, ClusterFingerprint, DrillVerification, KnownCluster, SetDirectory, find_stamp,
 };
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::BackupLocations;
 use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
 use kopsrun_step_engine::wording::list_some;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
-/// The backup sets in one location.
-pub struct LocationListing {
-    /// The store, or `None` for the controller's backup directory.
-    pub store: Option<Arc<dyn BackupStore>>,
-    pub found: SetListing,
-    /// The temporary directory that holds the manifests downloaded from the store.
-    _scratch: Option<UnpackDirectory>,
-}
-
-impl LocationListing {
-    /// Returns the name of the store, or `here` for the controller.
-    pub fn place(&self) -> &str {
-        self.store.as_ref().map_or("here", |store| store.name())
-    }
-}
-
-fn list_controller(directory: &SetDirectory) -> Result<LocationListing, OperationError> {
-    Ok(LocationListing {
-        store: None,
-        found: kopsrun_backup::list(directory)?,
-        _scratch: None,
-    })
-}
-
-/// Lists the sets of each location, the controller's first. Also returns the stores' errors.
-pub async fn list_locations(
-    places: &BackupLocations,
-) -> Result<(Vec<LocationListing>, Vec<OperationError>), OperationError> {
-    let mut listings = vec![list_controller(&places.here)?];
-
-    let looked = join_all(places.stores.iter().map(|store| async move {
-        let scratch = UnpackDirectory::new(&places.here)?;
-        let found = store::list_sets(store.as_ref(), &places.here, scratch.path()).await?;
-        Ok::<_, BackupError>(LocationListing {
-            store: Some(Arc::clone(store)),
-            found,
-            _scratch: Some(scratch),
-        })
-    }));
-
-    let mut closed = Vec::new();
-    for location_listing in looked.await {
-        match location_listing {
-            Ok(location_listing) => listings.push(location_listing),
-            Err(why) => closed.push(why.into()),
-        }
-    }
-    Ok((listings, closed))
-}
-
-/// Returns each set of the listings once, the oldest first. This order says which set is the newest,
-/// wherever it is kept. Of several copies the first counts, so the controller's comes before a store's,
-/// unless it lacks a file.
-pub fn merge_listings(listings: &[LocationListing]) -> Vec<&BackupSet> {
-    let mut sets = BTreeMap::new();
-    for set in listings.iter().flat_map(|listing| &listing.found.sets) {
-        let key = (set.manifest.taken, &set.manifest.set);
-        let first = sets.entry(key).and_modify(|first: &mut &BackupSet| {
-            if !first.is_whole() {
-                *first = set;
-            }
-        });
-        first.or_insert(set);
-    }
-    sets.into_values().collect()
-}
+use std::collections::BTreeSet;
 
 /// A summary of the backup sets in some locations. The sets may belong to several clusters.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct SetCatalog {
     /// The sets that have a snapshot and lack none of their files, the oldest first.
     sets: Vec<ListedSet>,
-    /// The names of the sets on the controller whose manifest is unreadable or not trusted.
+    /// The names of the sets on the controller that lack a file, or whose manifest is unreadable or
+    /// not trusted.
     pub damaged: Vec<String>,
     /// True if at least one store was listed.
     pub(crate) has_stores: bool,
@@ -114,6 +53,12 @@ pub struct ListedSet {
     pub revision: i64,
     /// The result of the restore drill, or `None` if the set is not verified.
     pub verification: Option<DrillVerification>,
+    /// True if the last restore drill has failed.
+    #[serde(default)]
+    pub has_failed: bool,
+    /// True if the backup was meant to have the control plane's files and keys, and lacks them.
+    #[serde(default)]
+    pub lacks_essentials: bool,
     /// True if the set is verified, but no API server has read its Kubernetes objects.
     pub lacks_api_check: bool,
     /// True if the set has Kubernetes objects, but not the files of a control-plane node.
@@ -139,38 +84,87 @@ pub struct ListedSet {
 impl SetCatalog {
     /// Lists the sets on the controller, without asking a store.
     pub fn read_controller(directory: &SetDirectory) -> Result<Self, OperationError> {
-        Ok(Self::new(&[list_controller(directory)?], Vec::new()))
+        let listing = LocationListing::on_controller(kopsrun_backup::list(directory)?);
+        Ok(Self::new(&[listing], Vec::new()))
     }
 
     /// Lists the sets on the controller and in the stores.
     pub async fn read_all(places: &BackupLocations) -> Result<Self, OperationError> {
-        let (listings, store_failures) = list_locations(places).await?;
+        let (listings, store_failures) = list_locations(places, ListingDepth::All).await?;
         Ok(Self::new(&listings, store_failures))
     }
 
-    fn new(listings: &[LocationListing], store_failures: Vec<OperationError>) -> Self {
-        let sets = merge_listings(listings).into_iter();
-        let on_controller = listings.iter().filter(|listing| listing.store.is_none());
-        let damaged = on_controller.flat_map(|listing| &listing.found.damaged);
-        let in_stores = listings.iter().filter(|listing| listing.store.is_some());
-        let unusable = in_stores.flat_map(|listing| &listing.found.damaged);
-        Self {
-            sets: sets.filter_map(ListedSet::new).collect(),
-            damaged: damaged.map(|(name, _)| name.clone()).collect(),
-            has_stores: listings.iter().any(|listing| listing.store.is_some()),
-            store_failures,
-            unusable_in_stores: unusable.map(|(name, _)| name.clone()).collect(),
-        }
+    /// Lists the newest sets and the newest verified sets of `cluster`, on the controller and in the
+    /// stores. Its cost doesn't grow with the number of sets.
+    pub async fn read_newest(
+        places: &BackupLocations,
+        cluster: Option<&KnownCluster>,
+    ) -> Result<Self, OperationError> {
+        let is_wanted = |set: &BackupSet| {
+            cluster.is_none_or(|cluster| cluster_identity::check_same_cluster(set, cluster).is_ok())
+        };
+        let depth = ListingDepth::Newest(&is_wanted);
+        let (listings, store_failures) = list_locations(places, depth).await?;
+        Ok(Self::new(&listings, store_failures))
     }
 
-    /// Returns the hints about the sets in stores that can't be used, if there are any.
-    pub fn describe_unusable_sets(&self) -> Vec<OperatorHint> {
-        let mut hints = Vec::new();
-        if !self.unusable_in_stores.is_empty() {
-            hints.push(OperatorHint::from(format!(
-            "these sets in stores are damaged, or signed with a key that this controller doesn't trust: {}",
-            list_some(&self.unusable_in_stores)
-        )));
+    pub fn new(listings: &[LocationListing], store_failures: Vec<OperationError>) -> Self {
+        let mut catalog = Self {
+            sets: (merge_listings(listings).into_iter())
+                .filter_map(ListedSet::new)
+                .collect(),
+            store_failures,
+            ..Self::default()
+        };
+
+        for listing in listings {
+            let damaged = listing.found.damaged.iter().map(|(name, _)| name.clone());
+            if listing.store.is_some() {
+                catalog.has_stores = true;
+                catalog.unusable_in_stores.extend(damaged);
+            } else {
+                let broken = listing.found.sets.iter().filter(|set| !set.is_whole());
+                let broken = broken.map(|set| set.manifest.set.clone());
+                catalog.damaged.extend(damaged.chain(broken));
+            }
+        }
+        catalog
+    }
+
+    /// Returns the names of the sets of which every copy is damaged or not trusted, the newest first.
+    /// Their cluster is unknown.
+    pub fn list_unusable_sets(&self) -> Vec<&String> {
+        let usable: BTreeSet<_> = self.sets.iter().map(|set| &set.name).collect();
+        let all: BTreeSet<_> = (self.damaged.iter().chain(&self.unusable_in_stores)).collect();
+        let mut names: Vec<_> = all.difference(&usable).copied().collect();
+        names.sort_by_key(|name| std::cmp::Reverse(find_stamp(name)));
+        names
+    }
+
+    /// Returns a sentence for each store that can't be listed, and one for the sets in stores that
+    /// can't be used. All may hide newer backups.
+    pub fn describe_unread_stores(&self) -> Vec<String> {
+        let failures = self.store_failures.iter();
+        let mut sentences: Vec<_> = failures
+            .map(|why| format!("a store can't be listed: {}", why.message))
+            .collect();
+
+        let mut names = self.list_unusable_sets();
+        names.retain(|name| self.unusable_in_stores.contains(name));
+        if !names.is_empty() {
+            sentences.push(format!(
+                "these sets in stores are damaged, or signed with a key that this controller doesn't trust: {}",
+                list_some(names)
+            ));
+        }
+        sentences
+    }
+
+    /// Returns the sentences of [`Self::describe_unread_stores`], and how to trust another controller.
+    pub fn advise_on_stores(&self) -> Vec<OperatorHint> {
+        let sentences = self.describe_unread_stores().into_iter();
+        let mut hints: Vec<_> = sentences.map(OperatorHint::from).collect();
+        if hints.len() > self.store_failures.len() {
             hints.push(suggest_command(
                 "trust the old controller's key, with the fingerprint from your own notes",
                 "kopsrun backup trust KEY",
@@ -217,13 +211,15 @@ fn has_external_etcd(manifest: &SetManifest) -> bool {
 
 impl ListedSet {
     /// Returns `None` if the set has no snapshot, or lacks one of its files.
-    fn new(set: &BackupSet) -> Option<Self> {
+    fn new(copies: SetCopies<'_>) -> Option<Self> {
+        let SetCopies {
+            set, verification, ..
+        } = copies;
         let snapshot = set.manifest.snapshot.as_ref()?;
         if !set.is_whole() {
             return None;
         }
 
-        let verification = set.read_verification();
         let archives = set.manifest.control_planes(&[]);
         let missing = set.manifest.missing.iter();
         Some(Self {
@@ -241,49 +237,9 @@ impl ListedSet {
                 .as_ref()
                 .is_some_and(|verification| set.lacks_api_check(verification)),
             lacks_control_plane: set.manifest.lacks_control_plane(),
+            lacks_essentials: set.manifest.lacks_essentials(),
+            has_failed: copies.failed.is_some(),
             verification,
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn list_sets(place: &str, sets: &[(&str, i64)]) -> LocationListing {
-        let build_set = |(name, second): &(&str, i64)| {
-            let taken = Timestamp::from_second(*second).expect("a time");
-            let manifest = serde_json::json!({
-                "version": 1, "set": name, "taken": taken, "paths": [], "nodes": [],
-            });
-            BackupSet {
-                dir: place.into(),
-                manifest: serde_json::from_value(manifest).expect("a manifest"),
-                directory: SetDirectory::in_state(place.as_ref()),
-            }
-        };
-        LocationListing {
-            store: None,
-            found: SetListing {
-                sets: sets.iter().map(build_set).collect(),
-                damaged: Vec::new(),
-            },
-            _scratch: None,
-        }
-    }
-
-    #[test]
-    fn the_newest_set_may_be_in_a_store_and_the_first_copy_counts() {
-        let listings = [
-            list_sets("here", &[("b", 2)]),
-            list_sets("store", &[("a", 1), ("b", 2), ("c", 3)]),
-        ];
-
-        let merged = merge_listings(&listings).into_iter();
-        let merged: Vec<_> = merged
-            .map(|set| format!("{}/{}", set.dir.display(), set.manifest.set))
-            .collect();
-
-        assert_eq!(merged, ["store/a", "here/b", "store/c"]);
     }
 }

@@ -1,9 +1,12 @@
 //! Reads the files of a replaced node, and those of its template, from one backup set.
 
+use crate::backup_catalog::{find_set, list_locations, merge_listings};
 use crate::cluster_identity::sets_of_this_cluster;
 use kopsrun_backup::BackupSet;
 use kopsrun_backup::find_certificates::{self, HostFile};
+use kopsrun_backup::store::ListingDepth;
 use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
+use kopsrun_journal::NullSink;
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use serde::{Deserialize, Serialize};
@@ -38,19 +41,23 @@ pub struct SavedFiles {
 }
 
 impl SavedFiles {
-    /// Reads the newest set on the controller that has both archives. Returns `None` if there is no
+    /// Reads the newest set that has both archives, from a store if need be. Returns `None` if there is no
     /// such set.
     pub async fn read(
         site: &ClusterSite,
         old_node: &WantedArchive,
         template: &WantedArchive,
     ) -> Result<Option<Self>, OperationError> {
-        let mut sets = kopsrun_backup::list(&site.backups)?.sets;
-        sets.retain(|set| old_node.is_in(set) && template.is_in(set));
-        if !sets.is_empty() {
-            sets.retain(sets_of_this_cluster(site).await?);
-        }
-        let Some(set) = sets.pop() else {
+        let places = site.places();
+        let is_ours = sets_of_this_cluster(site).await?;
+        let is_wanted =
+            |set: &BackupSet| old_node.is_in(set) && template.is_in(set) && is_ours(set);
+        let (listings, closed) = list_locations(&places, ListingDepth::Newest(&is_wanted)).await?;
+        let sets = merge_listings(&listings);
+        let Some(newest) = sets.iter().rfind(|copies| is_wanted(copies.set)) else {
+            return closed.into_iter().next().map_or(Ok(None), Err);
+        };
+        let Some(set) = find_set(&places, &newest.set.manifest.set, &NullSink).await? else {
             return Ok(None);
         };
 

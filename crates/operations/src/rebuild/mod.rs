@@ -17,6 +17,8 @@ mod steps;
 
 pub(crate) use leftovers::is_installed_otherwise;
 
+pub(crate) use newer_versions::is_kubelet_too_new;
+
 use crate::Operation;
 use configuration::RebuildConfiguration;
 use jiff::Timestamp;
@@ -377,7 +379,8 @@ fn describe_loss(
         );
     }
 
-    if !state.controller_sets()?.is_verified(&manifest.set) {
+    notes.extend(state.describe_newer_sets(set, None)?);
+    if !state.all_sets()?.is_verified(&manifest.set) {
         notes.push("the backup set is intact, but has not passed a restore drill".to_owned());
     }
     Ok(notes)

@@ -41,7 +41,7 @@ fn check_kubelets(
     let mut unknown = Vec::new();
     for (host, kubelet) in hosts.iter().zip(kubelets) {
         match kubelet {
-            Ok(own) if (own.major, own.minor) > (version.major, version.minor) => {
+            Ok(own) if is_kubelet_too_new(own, version) => {
                 newer.push(format!("{host} (v{own})"));
             }
             Ok(_) => {}
@@ -59,6 +59,11 @@ fn check_kubelets(
         "the version of these kubelets is unknown, and must not be newer than v{version}: {}",
         list_some(unknown)
     )])
+}
+
+/// Returns true if an API server of `version` doesn't support the kubelet.
+pub(crate) fn is_kubelet_too_new(kubelet: ReleaseVersion, version: ReleaseVersion) -> bool {
+    (kubelet.major, kubelet.minor) > (version.major, version.minor)
 }
 
 fn refuse_newer_kubelets(set: &str, version: ReleaseVersion, workers: &[String]) -> OperationError {
@@ -84,7 +89,7 @@ fn describe_upgrade(
     let has_run = has_run_since(set, upgrade::COMMAND, state);
     let print = set.cluster.as_ref();
     let uid = print.and_then(|print| print.kube_system_uid.as_ref());
-    let mut later = state.controller_sets()?.list_later_sets(set.taken);
+    let mut later = state.all_sets()?.list_later_sets(set.taken);
     later.retain(|other| uid.is_some() && uid == other.cluster.kube_system_uid.as_ref());
 
     let newer = later.iter().rev().find_map(|other| {

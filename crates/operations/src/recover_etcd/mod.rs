@@ -82,6 +82,10 @@ impl Operation for RecoverEtcdOptions {
         Ok(())
     }
 
+    async fn check_again(&self, cx: &RunContext, facts: &Self::Facts) -> Result<(), OperationStop> {
+        crate::recovery_lock::refuse_returned_quorum(cx, &facts.rescue.survivor.hosts).await
+    }
+
     fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
         let (survivor, mut notes) = select_survivor::select_survivor(&cx.site, self, state)?;
 

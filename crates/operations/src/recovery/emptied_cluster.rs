@@ -1,5 +1,6 @@
 //! Plans a recovery after etcd has lost its data, and has started again empty.
 
+use super::without_quorum::{choose_newest_data, choose_verified_data};
 use super::{DisasterFacts, RecoveryAction, describe_source};
 use crate::restore_etcd::emptied_member::{find_emptied_revision, is_emptied_disk};
 use crate::restore_etcd::facts::RestoreIntent;
@@ -38,18 +39,25 @@ impl DisasterFacts<'_> {
     /// Refuses an etcd that has lost the known data, as a backup does. It may have several members,
     /// and its revision may have passed the known one.
     pub(super) fn check_kube_system(&self) -> PlanResult<()> {
-        if let Some(known) = self.known
-            && known.fingerprint.kube_system_uid.is_some()
+        let Some(known) = self.known else {
+            return Ok(());
+        };
+        let sign = if known.fingerprint.kube_system_uid.is_some()
             && let Ok(uid) = self.state.kube_system_uid().attempt()?
             && has_lost_kube_system(known, &self.state.disk_fingerprints(self.site)?, uid)
         {
-            let why = "the running etcd has lost the cluster's data: the namespace kube-system is missing or has another UID";
-            return Err(OperationError::new(why)
-                .hint("stop each running member and move its data directory aside, then run this command again")
-                .hint(advise_keeping())
-                .into());
-        }
-        Ok(())
+            "the namespace kube-system is missing or has another UID"
+        } else if self.state.has_other_data(known).attempt()? == Ok(true) {
+            "its history is not the one that the last backup saw"
+        } else {
+            return Ok(());
+        };
+
+        let why = format!("the running etcd has lost the cluster's data: {sign}");
+        Err(OperationError::new(why)
+            .hint("stop each running member and move its data directory aside, then run this command again")
+            .hint(advise_keeping())
+            .into())
     }
 
     /// Returns the restore of the newest verified set over the emptied member on `host`.
@@ -59,15 +67,18 @@ impl DisasterFacts<'_> {
         notes: &mut Vec<String>,
     ) -> PlanResult<RecoveryAction> {
         let finding = format!("etcd on {host} has lost the cluster's data, and has started empty");
-        let sets = self.state.all_sets()?.list_sets_of(self.known);
-        let Some(set) = sets.iter().rfind(|set| set.verification.is_some()) else {
+        let Some(set) = self.choose_intact_set(choose_verified_data, notes)? else {
             return Err(self.refuse_without_set(&finding)?.into());
         };
+        let purpose = "or see what the backup would lose";
+        let restore = suggest_command(purpose, "kopsrun restore etcd").value(&set.name);
+        self.check_old_data(set.revision, &[restore.words("--rollback --plan")], notes)?;
 
         notes.push(finding);
         notes.push(describe_source(set));
-        notes.extend(self.describe_unread_sources()?);
-        if let Some(newest) = sets.last().filter(|newest| newest.taken > set.taken) {
+        notes.extend(self.describe_newer_data(set.revision)?);
+        let newest = choose_newest_data(&self.list_sets()?);
+        if let Some(newest) = newest.filter(|newest| newest.verification.is_none()) {
             let name = &newest.name;
             notes.push(format!(
                 "backup set {name} is newer, but not verified; to use it: kopsrun restore etcd {name} --rollback --skip-check=verification"
@@ -80,9 +91,10 @@ impl DisasterFacts<'_> {
     /// that would take the set for one of another cluster.
     fn refuse_without_set(&self, finding: &str) -> PlanResult<OperationError> {
         let mut why = OperationError::new(format!(
-            "{finding}, but this controller has no verified backup of the cluster"
-        ));
-        if let Some(set) = self.state.all_sets()?.list_sets_of(self.known).last() {
+            "{finding}, but no verified backup of the cluster is known"
+        ))
+        .hints(self.state.all_sets()?.advise_on_stores());
+        if let Some(set) = choose_newest_data(&self.list_sets()?) {
             let purpose = "see the plan for the newest backup set";
             let restore = suggest_command(purpose, "kopsrun restore etcd").value(&set.name);
             why = why.hint(restore.words("--rollback --skip-check=verification --plan"));

@@ -2,7 +2,9 @@
 
 use super::lost_control_plane::choose_set;
 use super::without_quorum::choose_newest_data;
+use crate::rebuild::is_kubelet_too_new;
 use kopsrun_cluster::ReleaseVersion;
+use kopsrun_cluster::kube::kubelet_version;
 use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
 use kopsrun_facts::backup_catalog::ListedSet;
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult};
@@ -31,20 +33,37 @@ pub fn forecast_recovery<'a>(
     if !lost.etcd_data && !lost.control_plane {
         return Ok(None);
     }
-    let on_controller = state.controller_sets();
-    let cluster = state.expected_cluster()?;
-    let on_controller = on_controller?.list_sets_of(cluster);
-
-    // A store that is slow or down must not delay a report that doesn't need it.
-    if let Ok(set) = choose_source(lost, &on_controller) {
-        check_key(site, set, state)?;
-        return Ok(Some(set));
+    let catalog = state.newest_sets()?;
+    let sets = catalog.list_sets_of(state.expected_cluster()?);
+    let set = choose_source(lost, &sets).map_err(|why| why.hints(catalog.advise_on_stores()))?;
+    if lost.control_plane && !set.is_of_kubespray {
+        check_kubelets(set, state)?;
     }
-    let all = match state.all_sets().attempt()? {
-        Ok(catalog) => catalog.list_sets_of(cluster),
-        Err(_) => on_controller,
+    check_key(site, set, state)?;
+    Ok(Some(set))
+}
+
+/// Refuses a set whose API server is too old for the kubelets, as the rebuild would.
+fn check_kubelets(set: &ListedSet, state: &ClusterState) -> PlanResult<()> {
+    let version = set.kubernetes_version.as_deref();
+    let Some(version) = version.and_then(ReleaseVersion::parse) else {
+        return Ok(());
     };
-    Ok(Some(choose_source(lost, &all)?))
+    let nodes = state.nodes().attempt()?.unwrap_or_default();
+    let kubelets = nodes
+        .iter()
+        .map(|node| kubelet_version(node).use_for_display());
+    let newest = kubelets.filter_map(ReleaseVersion::parse).max();
+    let Some(kubelet) = newest.filter(|kubelet| is_kubelet_too_new(*kubelet, version)) else {
+        return Ok(());
+    };
+
+    let why = format!(
+        "the backup set {} has Kubernetes v{version}, which doesn't support the kubelets of v{kubelet}",
+        set.name
+    );
+    let create = suggest_command("take a new one", "kopsrun backup create --drill");
+    Err(OperationError::new(why).hint(create).into())
 }
 
 /// Opens one archive of the set, to see whether the controller has its key. A report has no set.
@@ -85,9 +104,7 @@ fn choose_source<'a>(
         Some(set) if set.verification.is_some() => Ok(set),
         Some(_) => Err(OperationError::new("the newest backup set is not verified")
             .hint(suggest_command("verify it", "kopsrun backup drill"))),
-        None => Err(
-            OperationError::new("no backup set on this controller has etcd's data").hint(create()),
-        ),
+        None => Err(OperationError::new("no backup set has etcd's data").hint(create())),
     }
 }
 
@@ -123,6 +140,20 @@ fn find_control_plane<'a>(sets: &[&'a ListedSet]) -> Result<&'a ListedSet, Opera
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_set_from_before_an_upgrade_rebuilds_no_control_plane() {
+        let cluster = kopsrun_state::PlantedState::load_cluster("kubeadm-healthy");
+        let mut state = kopsrun_state::PlantedState::new(&cluster.cx);
+        let make_set = |version: &str| ListedSet {
+            kubernetes_version: Some(version.to_owned()),
+            ..ListedSet::default()
+        };
+
+        state.result(|state| check_kubelets(&make_set("v1.99.0"), state));
+        let text = state.refusal(|state| check_kubelets(&make_set("v1.31.0"), state));
+        assert!(text.contains("backup create --drill"), "{text}");
+    }
 
     #[test]
     fn each_loss_needs_a_set_that_has_the_lost_part() {

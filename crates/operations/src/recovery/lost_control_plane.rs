@@ -192,8 +192,7 @@ impl DisasterFacts<'_> {
             return Ok(None);
         }
 
-        let sets = self.state.all_sets()?.list_sets_of(self.known);
-        let Some(set) = choose_set(&sets) else {
+        let Some(set) = self.choose_intact_set(choose_set, notes)? else {
             return Ok(None);
         };
 
@@ -215,8 +214,8 @@ impl DisasterFacts<'_> {
             "all control-plane machines are empty: {}",
             hosts.join(", ")
         ));
-        notes.extend(describe_choice(set, &sets));
-        notes.extend(self.describe_unread_sources()?);
+        notes.extend(describe_choice(set, &self.list_sets()?));
+        notes.extend(self.describe_newer_data(set.revision)?);
         Ok(Some(set.name.clone()))
     }
 
@@ -463,7 +462,7 @@ impl DisasterFacts<'_> {
         let unreached = unreached.filter(|host| !groups::is_member(self.site, host));
         let mut hints: Vec<_> = unreached.map(|host| describe_unreached(host)).collect();
         if !hosts.is_empty() {
-            let sets = self.state.controller_sets()?.list_sets_of(cluster);
+            let sets = self.state.all_sets()?.list_sets_of(cluster);
             hints.extend(advise_installation(&hosts.join(", "), &sets));
         }
         Ok(hints)
@@ -477,7 +476,7 @@ pub(super) fn choose_set<'a>(sets: &[&'a ListedSet]) -> Option<&'a ListedSet> {
     let sets = sets.iter().rev().copied();
     sets.take_while(|set| !set.has_external_etcd)
         .filter(|set| set.has_stacked_control_plane)
-        .max_by_key(|set| (set.verification.is_some(), set.taken))
+        .max_by_key(|set| (set.verification.is_some(), set.rank_data()))
 }
 
 /// Returns notes on the `chosen` set, and on the newest of `sets` if that is another one.
@@ -492,7 +491,9 @@ fn describe_choice(chosen: &ListedSet, sets: &[&ListedSet]) -> Vec<String> {
 
     if let Some(newest) = sets.last().filter(|set| set.taken > chosen.taken) {
         let name = &newest.name;
-        notes.push(if newest.has_stacked_control_plane {
+        notes.push(if newest.verification.is_some() && newest.has_stacked_control_plane {
+            format!("backup set {name} was taken later, but is damaged or has older data")
+        } else if newest.has_stacked_control_plane {
             format!(
                 "backup set {name} is newer, but not verified; to use it: kopsrun rebuild {name}"
             )

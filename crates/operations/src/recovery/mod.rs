@@ -12,6 +12,8 @@ mod new_writes;
 mod nodes;
 mod other_sets;
 #[cfg(test)]
+mod property_tests;
+#[cfg(test)]
 mod table_tests;
 #[cfg(test)]
 mod tests;

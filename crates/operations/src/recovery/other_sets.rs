@@ -1,47 +1,55 @@
-//! Names the backup sets that a recovery can't choose by itself: those that can't be read, and on a
-//! new controller those of any cluster.
+//! Chooses among the backup sets of the cluster, and names those that a recovery can't choose by
+//! itself: those that can't be read, and on a new controller those of any cluster.
 
 use super::DisasterFacts;
 use jiff::Timestamp;
-use kopsrun_facts::backup_catalog::{ListedSet, SetCatalog};
+use kopsrun_backup::ClusterFingerprint;
+use kopsrun_cluster::etcd::wal::WalIdentity;
+use kopsrun_facts::backup_catalog::ListedSet;
 use kopsrun_state::{PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::hint::{OperatorHint, suggest_command, suggest_options};
-use kopsrun_step_engine::wording::list_some;
-use kopsrun_step_engine::{OperationError, PlanImpact, groups};
-use std::collections::{BTreeMap, BTreeSet};
+use kopsrun_step_engine::{OperationError, groups};
+use std::collections::BTreeMap;
 
-impl DisasterFacts<'_> {
-    /// Returns a LOST note for each source that may have newer data than the chosen one.
-    pub(super) fn describe_unread_sources(&self) -> PlanResult<Vec<String>> {
+impl<'a> DisasterFacts<'a> {
+    /// Returns the sets of the cluster, the oldest first. On a new controller, the disks identify it.
+    pub(super) fn list_sets(&self) -> PlanResult<Vec<&'a ListedSet>> {
+        let identify = |(_, identity): &(_, WalIdentity)| ClusterFingerprint {
+            etcd_cluster_id: format!("{:x}", identity.cluster),
+            ..ClusterFingerprint::default()
+        };
         let catalog = self.state.all_sets()?;
-        let stores = catalog.store_failures.iter();
-        let mut notes: Vec<_> = stores
-            .map(|why| {
-                format!(
-                    "newer data, if it is in a store that can't be listed: {}",
-                    why.message
-                )
-            })
-            .collect();
+        Ok(match self.known {
+            Some(_) => catalog.list_history(self.known, &[]),
+            None => catalog.list_history(None, &self.data.iter().map(identify).collect::<Vec<_>>()),
+        })
+    }
 
-        let sets: BTreeSet<_> = catalog
-            .damaged
-            .iter()
-            .chain(&catalog.unusable_in_stores)
-            .collect();
-        let usable = catalog.list_later_sets(Timestamp::MIN);
-        let mut sets: Vec<_> = sets.into_iter().rev().collect();
-        sets.retain(|name| usable.iter().all(|set| set.name != **name));
-        if !sets.is_empty() {
-            let names = list_some(sets);
-            notes.push(format!(
-                "newer data, if it is in a set that is damaged or not trusted: {names}"
-            ));
+    /// Returns the set that `choose` takes from those of which an intact copy can be had. Only a
+    /// chosen set is read. Each damaged one gets a note.
+    pub(super) fn choose_intact_set(
+        &self,
+        choose: impl Fn(&[&'a ListedSet]) -> Option<&'a ListedSet>,
+        notes: &mut Vec<String>,
+    ) -> PlanResult<Option<&'a ListedSet>> {
+        let mut sets = self.list_sets()?;
+        while let Some(set) = choose(&sets) {
+            let Some(damage) = self.state.set_damage(&set.name)? else {
+                return Ok(Some(set));
+            };
+            let note = format!("backup set {} has no intact copy: {damage}", set.name);
+            if !notes.contains(&note) {
+                notes.push(note);
+            }
+            sets.retain(|other| other.name != set.name);
         }
-        Ok(notes
-            .iter()
-            .map(|note| PlanImpact::Lost.describe(note))
-            .collect())
+        Ok(None)
+    }
+
+    /// Returns a LOST note for each set or store that has, or may have, data beyond `revision`.
+    pub(super) fn describe_newer_data(&self, revision: i64) -> PlanResult<Vec<String>> {
+        let catalog = self.state.all_sets()?;
+        Ok(catalog.describe_newer_data(&self.list_sets()?, revision))
     }
 
     /// Returns the refusal for a cluster of which no disk and no known set has data.
@@ -53,10 +61,10 @@ impl DisasterFacts<'_> {
         };
 
         let mut why = OperationError::new(
-            "no voter has usable data, and this controller has no verified backup of the cluster",
+            "no voter has usable data, and no verified backup of the cluster is known",
         );
         if sets.is_empty() {
-            return Ok(why.hints(describe_stores(catalog)).hints(advise_search()));
+            return Ok(why.hints(catalog.advise_on_stores()).hints(advise_search()));
         }
         if self.known.is_none() {
             why = why.hint(
@@ -66,7 +74,7 @@ impl DisasterFacts<'_> {
 
         Ok(why
             .hints(suggest_sets(&sets, self.is_control_plane_empty()?))
-            .hints(describe_stores(catalog))
+            .hints(catalog.advise_on_stores())
             .hint(suggest_command("list all sets", "kopsrun backup list")))
     }
 
@@ -86,7 +94,13 @@ impl DisasterFacts<'_> {
 /// machines are empty.
 fn suggest_sets(sets: &[&ListedSet], is_empty: bool) -> Vec<OperatorHint> {
     let can_rebuild = |set: &ListedSet| is_empty && set.has_stacked_control_plane;
-    let rank = |set: &ListedSet| (can_rebuild(set), set.verification.is_some(), set.taken);
+    let rank = |set: &ListedSet| {
+        (
+            can_rebuild(set),
+            set.verification.is_some(),
+            set.rank_data(),
+        )
+    };
 
     let mut best: BTreeMap<&String, &ListedSet> = BTreeMap::new();
     for &set in sets {
@@ -118,16 +132,6 @@ fn suggest_sets(sets: &[&ListedSet], is_empty: bool) -> Vec<OperatorHint> {
         };
         hints.push(command.value(&set.name).words("--plan"));
     }
-    hints
-}
-
-/// Describes the stores that can't be listed, and the sets in stores that can't be used.
-fn describe_stores(catalog: &SetCatalog) -> Vec<OperatorHint> {
-    let failures = catalog.store_failures.iter();
-    let mut hints: Vec<_> = failures
-        .map(|why| OperatorHint::from(format!("a store can't be listed: {}", why.message)))
-        .collect();
-    hints.extend(catalog.describe_unusable_sets());
     hints
 }
 

@@ -18,7 +18,7 @@ use serde_json::json;
 
 /// Returns a member of a recorded cluster. No recording has a database, so the tests plant that in
 /// another cluster.
-fn load_member(name: &str) -> (RestoreHost, WalIdentity) {
+pub(super) fn load_member(name: &str) -> (RestoreHost, WalIdentity) {
     let cluster = PlantedState::load_cluster("units-healthy");
     let member = PlantedState::new(&cluster.cx)
         .result(|state| state.host(name).member_with_data(EtcdClusterKind::Main));
@@ -26,7 +26,7 @@ fn load_member(name: &str) -> (RestoreHost, WalIdentity) {
 }
 
 /// Plants a database at this revision. `None` stands for a damaged one.
-fn plant_database(state: &mut PlantedState, host: &RestoreHost, revision: Option<i64>) {
+pub(super) fn plant_database(state: &mut PlantedState, host: &RestoreHost, revision: Option<i64>) {
     let database = revision.map(|revision| StoredDatabase {
         revision,
         applied: None,
@@ -41,7 +41,10 @@ fn plant_database(state: &mut PlantedState, host: &RestoreHost, revision: Option
     );
 }
 
-fn make_facts<'a>(cluster: &'a TestCluster, state: &'a ClusterState) -> DisasterFacts<'a> {
+pub(super) fn make_facts<'a>(
+    cluster: &'a TestCluster,
+    state: &'a ClusterState,
+) -> DisasterFacts<'a> {
     DisasterFacts {
         site: &cluster.cx.site,
         state,
@@ -182,7 +185,7 @@ fn make_set(second: i64, is_verified: bool) -> ListedSet {
     }
 }
 
-fn plant_machine(state: &mut PlantedState, host: &str, lines: &str) {
+pub(super) fn plant_machine(state: &mut PlantedState, host: &str, lines: &str) {
     let machine = CreationState::parse(host, lines);
     state.plant(&["hosts", host, "creation_state"], machine);
     state.plant_json(&["hosts", host, "old_etcd_data"], json!([]));

@@ -93,11 +93,14 @@ impl DisasterFacts<'_> {
             .hint("stop that etcd and move its data directory aside, then run this command again").into());
         }
 
-        if let Some((host, _)) = self
+        if let Some((host, identity)) = self
             .data
             .iter()
             .find(|(_, identity)| identity.cluster != view.cluster_id)
         {
+            if !self.state.is_for_report() {
+                self.check_idle_disk(host, *identity, view, revision)?;
+            }
             let host = &host.name;
             return Err(OperationError::new(format!(
                 "{host} has data of a different etcd cluster than the running one"
@@ -146,12 +149,7 @@ impl DisasterFacts<'_> {
         status::refuse_split(etcd.split.as_deref())?;
         let view = &etcd.view;
 
-        let revision = view
-            .members
-            .iter()
-            .filter_map(|seen| Some(seen.status.as_ref()?.revision))
-            .max()
-            .unwrap_or_default();
+        let revision = view.revision();
         self.check_running_cluster(view, revision)?;
         if self.plan_for_outliers(view, plan)? {
             return Ok(());

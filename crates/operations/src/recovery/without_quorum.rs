@@ -17,10 +17,38 @@ use std::path::Path;
 /// Returns the set with the highest revision. Among equal ones, a verified set wins.
 pub(super) fn choose_newest_data<'a>(sets: &[&'a ListedSet]) -> Option<&'a ListedSet> {
     let sets = sets.iter().copied();
-    sets.max_by_key(|set| (set.revision, set.verification.is_some()))
+    sets.max_by_key(|set| set.rank_data())
 }
 
-impl DisasterFacts<'_> {
+/// Refuses `set`, which has the newest data among the cluster's `sets`.
+fn refuse_unverified(set: &ListedSet, sets: &[&ListedSet]) -> OperationError {
+    let (state, purpose) = if set.has_failed {
+        ("has failed its restore drill", "see why, and try again")
+    } else {
+        ("is not verified", "verify it, then run this command again")
+    };
+    let name = &set.name;
+    let why = OperationError::new(format!(
+        "backup set {name} has the newest data, but {state}"
+    ));
+    let drill = suggest_command(purpose, "kopsrun backup drill").value(name);
+
+    let purpose = "if that fails, see what the newest verified set would lose";
+    let older = choose_verified_data(sets).map(|older| {
+        let restore = suggest_command(purpose, "kopsrun restore etcd");
+        restore.value(&older.name).words("--plan")
+    });
+    why.hint(drill).hints(older)
+}
+
+/// Returns the verified set with the highest revision.
+pub(super) fn choose_verified_data<'a>(sets: &[&'a ListedSet]) -> Option<&'a ListedSet> {
+    let mut sets = sets.to_vec();
+    sets.retain(|set| set.verification.is_some());
+    choose_newest_data(&sets)
+}
+
+impl<'a> DisasterFacts<'a> {
     pub(super) fn without_quorum(
         &self,
         listed: &[ObservedMember],
@@ -108,7 +136,7 @@ impl DisasterFacts<'_> {
             "best recovery source: the data on {}, up to revision {revision}",
             host.name
         ));
-        notes.extend(self.describe_unread_sources()?);
+        notes.extend(self.describe_newer_data(revision)?);
         Ok(RecoveryAction::FromSurvivor(
             (!all_sound).then(|| host.name.clone()),
         ))
@@ -122,9 +150,10 @@ impl DisasterFacts<'_> {
         on_disk: Option<i64>,
         notes: &mut Vec<String>,
     ) -> PlanResult<Option<String>> {
-        let sets = self.state.all_sets()?.list_sets_of(self.known);
-        let best = choose_newest_data(&sets);
-        let Some(set) = best.filter(|set| Some(set.revision) > on_disk) else {
+        let choose = |sets: &[&'a ListedSet]| {
+            choose_newest_data(sets).filter(|set| Some(set.revision) > on_disk)
+        };
+        let Some(set) = self.choose_intact_set(choose, notes)? else {
             return Ok(None);
         };
         let name = &set.name;
@@ -140,20 +169,7 @@ impl DisasterFacts<'_> {
             None => why,
         };
         if set.verification.is_none() {
-            let why = OperationError::new(format!(
-                "backup set {name} has the newest data, but is not verified"
-            ))
-            .hint(
-                suggest_command(
-                    "verify it, then run this command again",
-                    "kopsrun backup drill",
-                )
-                .value(&name),
-            )
-            .hint(suggest_command(
-                "if that fails, restore another backup set",
-                "kopsrun restore etcd SET",
-            ));
+            let why = refuse_unverified(set, &self.list_sets()?);
             return Err(offer_disks(why).into());
         }
 
@@ -188,13 +204,13 @@ impl DisasterFacts<'_> {
         }
 
         notes.push(describe_source(set));
-        notes.extend(self.describe_unread_sources()?);
+        notes.extend(self.describe_newer_data(set.revision)?);
         Ok(Some(name.clone()))
     }
 
     /// Refuses if a restore has moved data aside that is beyond `revision`. Only the operator knows
     /// if that data was given up, or if the restore never ended. `give_up` says how to go on without it.
-    fn check_old_data(
+    pub(super) fn check_old_data(
         &self,
         revision: i64,
         give_up: &[OperatorHint],

@@ -191,7 +191,7 @@ impl RestoreInput<'_> {
         let known = self.state.last_seen_cluster(self.site);
         let earlier = find_earlier_intent(self.state);
         let strangers = self.list_strangers();
-        let sets = self.state.controller_sets();
+        let sets = self.state.all_sets();
         PlanChecks::default()
             .and(&census)
             .and(&known)
@@ -208,6 +208,10 @@ impl RestoreInput<'_> {
         let restored_id = earlier.map(RestoreIntent::cluster_id);
         let mut alive = census.alive.clone();
         let mut notes = Vec::new();
+        // What an earlier attempt has restored stays, and its own new set is no loss.
+        if earlier.is_none_or(|begun| begun.set != self.set.manifest.set) {
+            notes = self.state.describe_newer_sets(self.set, known)?;
+        }
         if census.quorum.is_none() {
             self.add_disk_revisions(restored_id, &mut alive, &mut notes)?;
             notes.extend(self.describe_old_data(earlier)?);
@@ -401,10 +405,7 @@ fn foreign(
 
     // The cluster may have been restored from another controller since this one saw it. Then only
     // the disks have its current ID.
-    let disks = disks.into_iter().map(|fingerprint| KnownCluster {
-        fingerprint,
-        ..KnownCluster::default()
-    });
+    let disks = disks.into_iter().map(KnownCluster::from);
     let mut why = None;
     for cluster in known.cloned().into_iter().chain(disks) {
         why.get_or_insert(cluster_identity::check_same_cluster(set, &cluster).err()?);

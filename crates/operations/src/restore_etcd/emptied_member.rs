@@ -39,11 +39,15 @@ pub(crate) fn find_emptied_revision(
         return Ok(is_emptied.then_some(revision.unwrap_or_default()));
     }
 
+    if state.has_other_data(known).attempt()? == Ok(true) {
+        return Ok(Some(revision.unwrap_or_default()));
+    }
+
     // The revision can't tell an empty start from older data, so a backup must be ahead of it too.
     let Some(revision) = revision.filter(|revision| *revision < known.revision) else {
         return Ok(None);
     };
-    let sets = state.controller_sets()?.list_sets_of(Some(known));
+    let sets = state.all_sets()?.list_sets_of(Some(known));
     let has_later_set = sets
         .iter()
         .any(|set| set.verification.is_some() && set.revision > revision);

@@ -21,9 +21,10 @@ pub(crate) use plan::raised_revision;
 pub(crate) use steps::reinstall;
 
 use crate::Operation;
+use crate::recovery_lock::refuse_returned_quorum;
 use futures::future::join_all;
 use kopsrun_cluster::ReleaseVersion;
-use kopsrun_facts::etcd::{member_host, status};
+use kopsrun_facts::etcd::{member_host, status, stored_data};
 use kopsrun_journal::LockHolder;
 use kopsrun_state::{ClusterState, PlanResult, StateReader};
 use kopsrun_step_engine::PlanImpact;
@@ -90,6 +91,13 @@ impl Operation for RestoreEtcdOptions {
             cx.unlock_cluster().await;
         }
         Ok(())
+    }
+
+    async fn check_again(&self, cx: &RunContext, facts: &Self::Facts) -> Result<(), OperationStop> {
+        if self.overrides.rollback || facts.context.running {
+            return Ok(());
+        }
+        refuse_returned_quorum(cx, &member_host::all_hosts(&facts.context.hosts, &[])).await
     }
 
     fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
@@ -194,7 +202,8 @@ pub struct OldData {
 }
 
 /// Lists the old data that restores have left on the hosts of the etcd group. Refuses while a host
-/// cannot be checked or a member is unhealthy, because the data may then still be needed.
+/// cannot be checked or a member is unhealthy, because the data may then still be needed. Refuses
+/// too if any is newer than the running etcd.
 pub async fn find_old_data(site: &ClusterSite) -> Result<Vec<OldData>, OperationError> {
     let (etcd, closed) = status::open(site).await?;
     if let Some((host, why)) = closed.first() {
@@ -224,7 +233,26 @@ pub async fn find_old_data(site: &ClusterSite) -> Result<Vec<OldData>, Operation
     }))
     .await;
     let all: Vec<Vec<OldData>> = found.into_iter().collect::<Result<_, OperationError>>()?;
-    Ok(all.into_iter().flatten().collect())
+    let all: Vec<OldData> = all.into_iter().flatten().collect();
+
+    for OldData { host, path, .. } in &all {
+        let database = stored_data::database(site, host, &format!("{path}/snap/db")).await?;
+        if let Ok(stored) = database
+            && stored.revision > view.revision()
+        {
+            return Err(OperationError::new(format!(
+                "{host} has NEWER data in {path} than the running etcd: revision {} against {}",
+                stored.revision,
+                view.revision()
+            ))
+            .hint(suggest_command(
+                "to keep it, stop the running members, then",
+                "kopsrun recover",
+            ))
+            .hint("if you are sure that it is not needed, delete that directory yourself"));
+        }
+    }
+    Ok(all)
 }
 
 /// Deletes old data. This cannot be undone.

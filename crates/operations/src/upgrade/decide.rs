@@ -194,7 +194,9 @@ impl ClusterUpgrade<'_> {
         notes.extend(pods?);
         notes.extend(self.kubespray.notes.iter().cloned());
         notes.extend(removed_apis?);
-        notes.extend(backup?);
+        let backup = backup?;
+        let outdates_backups = backup.is_some() && self.changes_control_plane();
+        notes.extend(backup);
 
         let rolls = self.build_rolls(supplies, &add_ons.skipped_phases, keeps_chain);
         let trials = self.plan_trials(&outlook);
@@ -210,6 +212,7 @@ impl ClusterUpgrade<'_> {
             kubespray: Arc::clone(&self.kubespray),
             rolls,
             to: self.to,
+            outdates_backups,
             nodes: count_of(self.targets.len(), "node"),
         })
     }

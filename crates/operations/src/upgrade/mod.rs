@@ -32,8 +32,8 @@ pub(crate) use hand_edits::EDITS_IN_THE_WAY;
 pub use plan::{ObservedNode, UpgradeFacts, UpgradePlan, VersionPlan, plan};
 pub use version_skew::is_supported_skew;
 
-use crate::Operation;
 use crate::upgrade_etcd::{EtcdUpgradeFindings, EtcdUpgradeOptions};
+use crate::{Operation, closing_backup};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_facts::connections::RunConnections;
 use kopsrun_state::{ClusterState, PlanResult};
@@ -106,6 +106,8 @@ pub(crate) struct UpgradeFindings {
     /// One entry for each version on the upgrade path. Empty if only `catch_up` is left to do.
     rolls: Vec<(Arc<KubernetesChange>, Arc<RollingContext>)>,
     to: ReleaseVersion,
+    /// True if the upgrade needs a backup first, and that can't rebuild the upgraded control plane.
+    outdates_backups: bool,
     /// The number of nodes as text, such as "3 nodes".
     nodes: String,
 }
@@ -213,6 +215,8 @@ impl Operation for UpgradeOptions {
         for (change, roll) in &facts.rolls {
             part = part.followed_by(PlanPart::from_steps(change.steps(roll)));
         }
+        let backup = facts.outdates_backups.then(|| closing_backup::step(cx));
+        let part = part.followed_by(PlanPart::from_steps(backup));
         let part = part.with_notes(self.describe_impacts(facts));
         Ok(OperationPlan::new(goal.title(&facts.nodes), part))
     }

@@ -67,6 +67,7 @@ fn both_versions_are_staged_before_the_first_node_is_drained() {
         kubespray: Arc::default(),
         rolls: rolls.collect(),
         to,
+        outdates_backups: true,
         nodes: count_of(targets.len(), "node"),
     };
 

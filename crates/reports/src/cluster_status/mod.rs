@@ -51,6 +51,10 @@ pub struct ClusterOverview {
     /// Then `None` in `backup` means that the backups are unknown, not that there are none.
     pub is_unidentified: bool,
     pub backup: Option<BackupOverview>,
+    /// A sentence for each store that can't be listed, and for sets in stores that can't be used.
+    /// They may have newer backups than `backup`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unread_stores: Vec<String>,
     /// This user's scheduled backups of the cluster.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub jobs: Vec<JobOverview>,
@@ -110,6 +114,9 @@ pub struct BackupOverview {
     /// True if the verified set has no control-plane node, so that it can't rebuild the cluster.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_control_plane: bool,
+    /// The hosts whose files the newest set lacks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missing_hosts: Vec<String>,
     /// The recovery time of the last full drill, which may have used an older set.
     pub recovery: Option<kopsrun_backup::RecoveryTime>,
 }

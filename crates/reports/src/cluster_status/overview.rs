@@ -7,7 +7,7 @@ use super::{
 use crate::finding::DoctorFinding;
 use kopsrun_cluster::kube::{Node, cordoned_by, kubelet_version, labels, ready, taints};
 use kopsrun_facts::api_route::{self, NodeRoute};
-use kopsrun_facts::backup_catalog::ListedSet;
+use kopsrun_facts::backup_catalog::{ListedSet, SetCatalog};
 use kopsrun_facts::certs::list_certs::{
     CertificateLine, CertificateListing, CertificateState, EXPIRY_WARNING_PERIOD, ExpiryLimits,
 };
@@ -63,6 +63,7 @@ pub(crate) fn build_overview(
     findings.extend(etcd.iter().flat_map(problems::check_etcd));
     findings.extend(problems::check_backups(&unreadable?, jobs));
 
+    let catalog = state.newest_sets().attempt()?;
     let soon = |line: &&CertificateLine| line.is_relied_on() && line.state > CertificateState::Fine;
     let overview = ClusterOverview {
         has_no_cluster,
@@ -75,6 +76,7 @@ pub(crate) fn build_overview(
         kubernetes: kubernetes.ok(),
         etcd: etcd.ok(),
         backup: backup?.unwrap_or_default(),
+        unread_stores: catalog.map_or_else(|_| Vec::new(), SetCatalog::describe_unread_stores),
         jobs: jobs.to_vec(),
         runs: runs?.iter().map(describe_run).collect(),
         findings,
@@ -289,13 +291,11 @@ impl<'a> InventoryRoles<'a> {
     }
 }
 
-/// Returns the newest backups of the cluster on the controller, or `None` if there are none.
+/// Returns the newest backups of the cluster, or `None` if there are none.
 fn find_newest_backup(state: &ClusterState) -> PlanResult<Option<BackupOverview>> {
-    let catalog = state.controller_sets();
-    let Some(cluster) = state.expected_cluster()? else {
-        return Ok(None);
-    };
-    Ok(summarize_sets(&catalog?.list_sets_of(Some(cluster))))
+    let mut sets = state.newest_sets()?.list_sets_of(state.expected_cluster()?);
+    sets.retain(|set| !set.lacks_essentials);
+    Ok(summarize_sets(&sets))
 }
 
 /// Summarises `sets`, which are ordered from oldest to newest. Returns `None` if there are none.
@@ -312,6 +312,7 @@ fn summarize_sets(sets: &[&ListedSet]) -> Option<BackupOverview> {
         verified_taken: verified.map(|set| set.taken),
         etcd_only: verified.is_some_and(|set| set.lacks_api_check),
         lacks_control_plane: verified.is_some_and(|set| set.lacks_control_plane),
+        missing_hosts: newest.missing_hosts.clone(),
         recovery: recoveries.max_by_key(|time| time.at),
     })
 }

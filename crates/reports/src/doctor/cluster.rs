@@ -130,7 +130,9 @@ impl ClusterCheckup<'_> {
                 "see the sets of all clusters",
                 "kopsrun backup list",
             )));
-        } else if findings.is_empty() {
+        } else if findings.is_empty()
+            && (overview.backup.is_some() || overview.unread_stores.is_empty())
+        {
             let newest = overview.backup.as_ref();
             findings.push(check_backup_age(
                 newest,
@@ -138,6 +140,16 @@ impl ClusterCheckup<'_> {
                 self.state.now(),
             ));
         }
+
+        let severity = if overview.backup.is_some() {
+            Warning
+        } else {
+            Bad
+        };
+        findings.extend(overview.unread_stores.iter().map(|why| {
+            let finding = FindingCheck::Backup.on_cluster(severity, why);
+            finding.advise(suggest_command("see the details", "kopsrun backup list"))
+        }));
         Ok(findings)
     }
 
@@ -370,7 +382,7 @@ fn check_backup_age(
     let advice = |without_job: OperatorHint| job.map_or(without_job, run_job);
     let Some(backup) = backup else {
         return FindingCheck::Backup
-            .on_cluster(Bad, "no backup on this controller")
+            .on_cluster(Bad, "no backup on this controller or in a store")
             .advise(advice(
                 suggest_command("take one", "kopsrun backup create").followed_by(suggest_command(
                     "every night",

@@ -44,5 +44,5 @@ pub async fn drift(
 }
 
 pub async fn backups(State(cluster_service): State<Arc<ClusterService>>) -> ApiResult {
-    Ok(answer(cluster_service.backups().await?.as_ref()))
+    Ok(answer(&cluster_service.backups().await?.sets))
 }

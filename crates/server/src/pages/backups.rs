@@ -15,7 +15,10 @@ use std::sync::Arc;
 
 pub(super) async fn list(page: PageRequest) -> Response {
     match page.service.backups().await {
-        Ok(all) => page.render("backups.html", context! { backups => Serde(all.as_ref()) }),
+        Ok(all) => page.render(
+            "backups.html",
+            context! { backups => Serde(&all.sets), unread => Serde(&all.unread) },
+        ),
         Err(why) => page.render_error(why),
     }
 }
@@ -25,10 +28,11 @@ pub(super) async fn show(page: PageRequest, Path(name): Path<String>) -> Respons
         Ok(all) => all,
         Err(why) => return page.render_error(why),
     };
-    let Some(backup) = all.iter().find(|backup| backup.set == name) else {
+    let Some(backup) = all.sets.iter().find(|backup| backup.set == name) else {
         return page.render_error(ApiError::not_found(format!("backup set {name} not found")));
     };
     let others = all
+        .sets
         .iter()
         .filter(|one| one.set != name && one.revision.is_some());
     let values = context! {

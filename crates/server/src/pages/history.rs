@@ -312,7 +312,7 @@ pub(super) async fn show(page: PageRequest) -> Response {
         .filter_map(|(part, is_unread)| is_unread.then_some(part))
         .collect();
     let runs = runs.unwrap_or_default();
-    let backups = backups.unwrap_or_default();
+    let backups = &backups.unwrap_or_default().sets;
     let seen = service.cluster_cache.latest();
     let history = service.history.lock().clone();
 
@@ -322,7 +322,7 @@ pub(super) async fn show(page: PageRequest) -> Response {
     let period = period.unwrap_or_else(|| HistoryPeriod::from_history(&history, now));
     let axis = period.to_axis(now);
 
-    let mut entries = list_entries(&history, &runs, &backups, axis, now);
+    let mut entries = list_entries(&history, &runs, backups, axis, now);
     let lanes = draw_lanes(&history, &entries, &HistoryLane::ALL, period, now);
     let mut kinds = HistoryLane::ALL.into_iter();
     let only = kinds.find(|(_, title)| title.eq_ignore_ascii_case(page.parameter("only")));

@@ -77,7 +77,7 @@ impl JoinFindings {
             "no backup set has its own settings in {}",
             list_some(needed.keys())
         );
-        let sets = state.controller_sets();
+        let sets = state.newest_sets();
         let cluster = state.expected_cluster()?;
         let newest = sets?.list_sets_of(cluster).pop();
         let mut hints = vec![suggest_command("save them", "kopsrun backup create")];

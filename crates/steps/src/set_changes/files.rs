@@ -184,7 +184,7 @@ fn is_set_of(set: &BackupSet, known: &KnownCluster) -> bool {
     print.is_some_and(|print| known.matches_fingerprint(print))
 }
 
-/// Returns the controller's newest set with the CAs of the same cluster, or `None` if that is `set`.
+/// Returns the newest set with the CAs of the same cluster that can be had, or `None` if that is `set`.
 fn find_later_set<'a>(
     set: &BackupSet,
     known: Option<&KnownCluster>,
@@ -192,7 +192,7 @@ fn find_later_set<'a>(
 ) -> PlanResult<Option<&'a BackupSet>> {
     let print = set.manifest.cluster.as_ref();
     let uid = print.and_then(|print| print.kube_system_uid.as_ref());
-    let mut later = state.controller_sets()?.list_later_sets(set.manifest.taken);
+    let mut later = state.all_sets()?.list_later_sets(set.manifest.taken);
     later.retain(|other| {
         let has_same_uid = uid.is_some() && uid == other.cluster.kube_system_uid.as_ref();
         let is_known = known.is_some_and(|known| {
@@ -201,8 +201,11 @@ fn find_later_set<'a>(
         !other.cluster.authorities.is_empty() && (has_same_uid || is_known)
     });
 
-    match later.last() {
-        Some(newest) => state.controller_set(&newest.name),
-        None => Ok(None),
+    // A set that can't be downloaded must not prevent the restore of an older one.
+    for newest in later.iter().rev() {
+        if let Ok(set) = state.backup_set(&newest.name).attempt()? {
+            return Ok(Some(set));
+        }
     }
+    Ok(None)
 }

@@ -16,7 +16,7 @@ fn a_key_that_a_living_host_has_replaced_is_not_brought_back() {
     let paths = format!("{:?}", list_shared_files(&set.manifest.nodes[0]));
     let mut state = PlantedState::new(&cluster.cx);
     state.plant_failure(&["hosts", "node1", "machine"]);
-    state.plant(&["backup_sets", "controller"], SetCatalog::default());
+    state.plant(&["backup_sets", "all"], SetCatalog::default());
     let check = |state: &ClusterState| -> PlanResult<()> {
         let changes = compare_set(&cluster.cx.site, &set, &["node1".to_owned()], None, state)?;
         Ok(changes.check_keys(&set.manifest.nodes[1])?)

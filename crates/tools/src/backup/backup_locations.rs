@@ -1,117 +1,21 @@
-//! Finds and copies backup sets, in the controller's backup directory and in stores.
+//! Finds backup sets by name or as `latest`, in the controller's backup directory and in stores.
 
 use crate::backup::snapshot::SnapshotVerdict;
 use futures::future::join_all;
+use kopsrun_backup::BackupSet;
 use kopsrun_backup::manifest::SetManifest;
-use kopsrun_backup::store::{self, BackupStore, CopyOutcome};
-use kopsrun_backup::{BackupSet, SetListing};
-use kopsrun_facts::backup_catalog::{LocationListing, list_locations, merge_listings};
+use kopsrun_backup::store::{self, BackupStore, ListingDepth};
+use kopsrun_facts::backup_catalog::{
+    LocationListing, SetCopies, find_set, list_locations, merge_listings,
+};
 use kopsrun_facts::cluster_identity;
 use kopsrun_journal::EventSink;
+use kopsrun_safe_types::foreign::JoinName;
+use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::BackupLocations;
 use kopsrun_step_engine::cluster_site::ClusterSite;
-use kopsrun_step_engine::hint::{suggest_command, suggest_options};
+use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::wording::list_some;
-use kopsrun_step_engine::{OperationError, until_stopped};
-use tokio_util::sync::CancellationToken;
-
-/// Copies a set to all stores at the same time. A store that fails doesn't stop the others.
-pub async fn copy(
-    places: &BackupLocations,
-    set: &BackupSet,
-    allow_plain: bool,
-    sink: &dyn EventSink,
-    stop: &CancellationToken,
-) -> Vec<(String, Result<CopyOutcome, OperationError>)> {
-    if !places.stores.is_empty() && set.manifest.encryption().is_none() {
-        let risk = "the backup set is not encrypted: anyone who can read the store gets the cluster's private keys";
-        if !allow_plain {
-            let refuse = |name: &str| {
-                let failure = OperationError::new(format!("{name}: {risk}"));
-                (
-                    name.to_owned(),
-                    Err(failure.hint(suggest_options("to copy it anyway, add", "--plain"))),
-                )
-            };
-            return places
-                .stores
-                .iter()
-                .map(|store| refuse(store.name()))
-                .collect();
-        }
-        sink.warn(None, risk.to_owned());
-    }
-
-    if !places.stores.is_empty()
-        && let Some(key) = places.here.signer.fingerprint_to_announce()
-    {
-        sink.inform(None, format!(
-                "backup sets in stores are signed with the key {key}: write it down, a new controller needs it for `kopsrun backup trust`"
-            ));
-    }
-
-    join_all(places.stores.iter().map(|store| async move {
-        let name = store.name();
-        let copied = match until_stopped(stop, store::copy(set, store.as_ref(), sink)).await {
-            Some(copied) => copied.map_err(OperationError::from),
-            None => Err(OperationError::new(format!(
-                "{name}: {}",
-                OperationError::stopped_by_operator()
-            ))),
-        };
-        (name.to_owned(), copied)
-    }))
-    .await
-}
-
-/// Returns the set of this name, or `None` if there is none. A set that is not on the controller is
-/// downloaded from the first store that has an intact copy, and so is a damaged file of one that is.
-pub async fn find_set(
-    places: &BackupLocations,
-    name: &str,
-    sink: &dyn EventSink,
-) -> Result<Option<BackupSet>, OperationError> {
-    let SetListing { sets, damaged } = kopsrun_backup::list(&places.here)?;
-    let mut found = sets.into_iter().find(|set| set.manifest.set == name);
-    if let Some((_, error)) = damaged.into_iter().find(|(set, _)| set == name) {
-        let repaired = store::repair_manifest(&places.here, name, &places.stores, sink).await;
-        let why = format!("the backup set {name} can't be used: {error}");
-        found = Some(repaired.ok_or_else(|| OperationError::new(why))?);
-    }
-    if let Some(set) = found {
-        store::repair(&set, &places.stores, sink).await?;
-        return Ok(Some(set));
-    }
-
-    let mut failed: Vec<OperationError> = Vec::new();
-    for store in &places.stores {
-        let brought = async {
-            if store::contains(store.as_ref(), name).await? {
-                store::download(store.as_ref(), name, &places.here, sink)
-                    .await
-                    .map(Some)
-            } else {
-                Ok(None)
-            }
-        };
-        match brought.await {
-            Ok(Some(set)) => return Ok(Some(set)),
-            Ok(None) => {}
-            Err(why) => failed.push(why.into()),
-        }
-    }
-
-    if failed.is_empty() {
-        return Ok(None);
-    }
-    let why: Vec<&str> = failed.iter().map(|why| why.message.as_str()).collect();
-    let message = format!(
-        "no usable copy of the backup set {name} was found: {}",
-        why.join("; ")
-    );
-    let hints = failed.iter().flat_map(|why| why.hints.clone());
-    Err(hints.fold(OperationError::new(message), OperationError::hint))
-}
 
 const SETS_ELSEWHERE: &str = "on a new controller, give the key with --identity, and the place with --store; for a set that you have copied, give the directory above it with --backups-dir";
 
@@ -138,8 +42,20 @@ pub(super) async fn list_names(
     wanted: &(dyn Fn(&BackupSet) -> bool + Sync),
     sink: &dyn EventSink,
 ) -> Result<Vec<String>, OperationError> {
-    let (listings, closed) = list_locations(places).await?;
+    let (listings, closed) = list_locations(places, ListingDepth::All).await?;
     Ok(select_names(&listings, &closed, wanted, sink))
+}
+
+/// Returns the first name that [`list_names`] would list, without reading all sets. `wanted` must
+/// accept only sets with a snapshot.
+pub(super) async fn find_newest(
+    places: &BackupLocations,
+    wanted: &(dyn Fn(&BackupSet) -> bool + Sync),
+    sink: &dyn EventSink,
+) -> Result<Option<String>, OperationError> {
+    let (listings, closed) = list_locations(places, ListingDepth::Newest(wanted)).await?;
+    let names = select_names(&listings, &closed, wanted, sink);
+    Ok(names.into_iter().next())
 }
 
 /// Does the work of [`list_names`] with the result of [`list_locations`].
@@ -158,7 +74,7 @@ fn select_names(
     }
 
     let sets = merge_listings(listings).into_iter().rev();
-    let sets = sets.filter(|set| wanted(set));
+    let sets = sets.map(|copies| copies.set).filter(|set| wanted(set));
     sets.map(|set| set.manifest.set.clone()).collect()
 }
 
@@ -183,7 +99,7 @@ pub(super) async fn find_latest(
     sink: &dyn EventSink,
 ) -> Result<Option<String>, OperationError> {
     let wanted = match_snapshots(site).await?;
-    Ok(list_names(places, &wanted, sink).await?.into_iter().next())
+    find_newest(places, &wanted, sink).await
 }
 
 /// The sets among which the word `latest` chooses.
@@ -204,19 +120,20 @@ pub async fn require_latest(
     sink: &dyn EventSink,
 ) -> Result<String, OperationError> {
     let wanted = match_snapshots(site).await?;
-    let (listings, closed) = list_locations(places).await?;
+    let (listings, closed) = list_locations(places, ListingDepth::Newest(&wanted)).await?;
     let sets = merge_listings(&listings);
     let names = select_names(&listings, &closed, &wanted, sink);
     let Some(newest) = names.first() else {
-        let has_other_sets = sets.iter().any(|set| set.manifest.snapshot.is_some());
+        let has_other_sets = sets.iter().any(|one| one.set.manifest.snapshot.is_some());
         return Err(describe_missing_latest(&closed, has_other_sets));
     };
 
-    let counts = |set: &BackupSet| {
-        scope == LatestScope::WithHistory || !set.is_history() || set.read_verification().is_some()
+    let counts = |copies: &&SetCopies<'_>| {
+        let is_backup = !copies.set.is_history() || copies.verification.is_some();
+        wanted(copies.set) && (is_backup || scope == LatestScope::WithHistory)
     };
     let passed_over = format!("{newest} is not verified, and was taken only to undo a deletion");
-    let Some(set) = sets.iter().copied().rfind(|set| wanted(set) && counts(set)) else {
+    let Some(SetCopies { set, .. }) = sets.iter().rfind(counts) else {
         let failure = OperationError::new(format!("`latest` means nothing: {passed_over}"));
         return Err(failure.hint("to use that set, give its name in place of `latest`"));
     };
@@ -299,8 +216,7 @@ async fn download_unless_unusable(
 ) -> Result<(), OperationError> {
     let found = find_set(places, name, sink).await;
     // The restore says why it can't use such a set.
-    let damaged = kopsrun_backup::list(&places.here)?.damaged;
-    if damaged.iter().any(|(set, _)| set == name) {
+    if found.is_err() && places.here.path.entry(name).exists() {
         return Ok(());
     }
     found.map(drop)

@@ -75,8 +75,7 @@ pub async fn find_default_set(
     let wanted = |set: &BackupSet| {
         set.manifest.snapshot.is_some() && cluster_identity::check_same_cluster(set, &meant).is_ok()
     };
-    let names = backup_locations::list_names(&places, &wanted, sink).await?;
-    Ok(names.into_iter().next())
+    backup_locations::find_newest(&places, &wanted, sink).await
 }
 
 /// Runs the restore drill inside an operation, where it checks only etcd's data.
@@ -158,7 +157,7 @@ pub async fn verify_set(
             Err(why)
         }
         Err(why) => {
-            set.revoke()?;
+            set.mark_failed()?;
             backup_locations::sync_verification(&site.places(), set, sink).await;
             Err(why)
         }

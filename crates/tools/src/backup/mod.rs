@@ -11,6 +11,7 @@ pub mod record;
 pub mod safety_set;
 pub mod schedule;
 pub mod snapshot;
+pub mod store_copies;
 pub mod stored_objects;
 pub mod unpacked_set;
 
@@ -18,7 +19,9 @@ pub use drill_api_server::read_set_encryption;
 pub use drill_api_server::trial_start;
 
 use futures::future::join_all;
-use kopsrun_backup::{BackupSet, FullBackup, NodeSources, SetEncryption, SnapshotSource};
+use kopsrun_backup::{
+    BackupSet, CLUSTER_KIND, FullBackup, NodeSources, SetEncryption, SnapshotSource,
+};
 use kopsrun_cluster::machine::layout::{
     CONTROL_PLANE_SETTINGS, KUBESPRAY_SETTINGS, MACHINE_SETTINGS, NODE_SETTINGS,
 };
@@ -29,9 +32,6 @@ use kopsrun_journal::EventSink;
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::list_texts;
-
-/// The prefix of the name of an ordinary set.
-const CLUSTER_KIND: &str = "cluster";
 
 /// Options of `backup create`.
 #[derive(Debug, Clone)]
@@ -117,7 +117,9 @@ async fn take_set_of_kind(
         kube_system_uid,
         seal: &what.seal,
     };
-    Ok(kopsrun_backup::take_complete(&site.backups, complete, sink).await?)
+    let set = kopsrun_backup::take_complete(&site.backups, complete, sink).await?;
+    store_copies::note_new_set(&site.places(), &set)?;
+    Ok(set)
 }
 
 async fn read_sources(

@@ -2,12 +2,13 @@
 //! separately. It never removes another cluster's sets, and never too many verified ones.
 
 use kopsrun_backup::retention::{PruneCandidate, RetentionDecision, RetentionPolicy, plan};
-use kopsrun_backup::{BackupError, BackupSet, KnownCluster, store};
+use kopsrun_backup::store::ListingDepth;
+use kopsrun_backup::{BackupError, BackupSet, KnownCluster, SetDirectory, store};
 use kopsrun_facts::backup_catalog::{self, LocationListing};
 use kopsrun_facts::cluster_identity;
 use kopsrun_journal::LockHolder;
 use kopsrun_step_engine::OperationError;
-use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::cluster_site::{BackupLocations, ClusterSite};
 use kopsrun_step_engine::hint::{suggest_command, suggest_options};
 use kopsrun_step_engine::run_identity::lock_machines;
 use std::collections::BTreeSet;
@@ -61,10 +62,19 @@ pub async fn plan_prune(
             .hint(suggest_command("when the cluster is reachable, a new backup records its identity", "kopsrun backup create"))
     })?;
 
-    let (listings, mut closed) = backup_catalog::list_locations(&site.places()).await?;
+    plan_locations(&site.places(), policy, &meant).await
+}
+
+/// Does the work of [`plan_prune`] for the cluster `meant`.
+pub async fn plan_locations(
+    places: &BackupLocations,
+    policy: &RetentionPolicy,
+    meant: &KnownCluster,
+) -> Result<(Vec<PrunePlan>, Vec<OperationError>), OperationError> {
+    let (listings, mut closed) = backup_catalog::list_locations(places, ListingDepth::All).await?;
     let mut plans = Vec::new();
     for listing in listings {
-        match decide_on_intact_sets(site, listing, policy, &meant).await {
+        match decide_on_intact_sets(&places.here, listing, policy, meant).await {
             Ok(plan) => plans.push(plan),
             Err(why) => closed.push(why),
         }
@@ -72,15 +82,15 @@ pub async fn plan_prune(
     Ok((plans, closed))
 }
 
-/// Decides on the sets of one location. Older sets are removed because verified ones stay, so those
-/// are read again first: their files may have changed since the drill.
+/// Decides on the sets of one location. Older sets are removed because the newest and the verified ones
+/// stay, so those are read again first: their files may have changed.
 async fn decide_on_intact_sets(
-    site: &ClusterSite,
+    here: &SetDirectory,
     mut listing: LocationListing,
     policy: &RetentionPolicy,
     meant: &KnownCluster,
 ) -> Result<PrunePlan, OperationError> {
-    let here = || Arc::new(store::DirectoryStore::new(site.backups.path.clone())) as _;
+    let here = || Arc::new(store::DirectoryStore::new(here.path.clone())) as _;
     let place = listing.store.clone().unwrap_or_else(here);
     let mut intact = BTreeSet::new();
 
@@ -90,9 +100,14 @@ async fn decide_on_intact_sets(
             return Ok(plan);
         }
 
-        let unread = plan
+        let ours = plan
             .sets()
-            .find(|(set, fate)| fate.is_kept_as_verified() && !intact.contains(&set.manifest.set));
+            .filter(|(_, fate)| **fate != RetentionDecision::Foreign);
+        let newest = ours.max_by_key(|(set, _)| set.manifest.revision());
+        let needed = plan.sets().filter(|(_, fate)| fate.must_be_intact());
+        let unread = needed
+            .chain(newest)
+            .find(|(set, _)| !intact.contains(&set.manifest.set));
         let Some((set, _)) = unread else {
             return Ok(plan);
         };
@@ -125,11 +140,15 @@ fn decide(
     let mut candidates = Vec::new();
     for set in sets_with_snapshot(&location_listing) {
         let whose = cluster_identity::check_same_cluster(set, meant);
+        let archives = set.manifest.nodes.iter();
+        let missing = set.manifest.missing.iter();
         candidates.push(PruneCandidate {
             taken: set.manifest.taken,
             verified: set.read_verification().is_some(),
             complete: set.manifest.is_complete(),
-            partial: set.manifest.partial(),
+            revision: set.manifest.revision(),
+            hosts: archives.map(|archive| archive.node.clone()).collect(),
+            missing_hosts: missing.map(|missing| missing.node.clone()).collect(),
             ours: whose.is_ok(),
         });
         foreign.extend(whose.err().map(|why| (set.manifest.set.clone(), why)));
@@ -165,7 +184,11 @@ pub async fn remove(
     let _lock = lock_machines(site, holder).await.map_err(|error| {
         OperationError::new(error.to_string()).hint("wait for that run to finish, or stop it")
     })?;
+    Ok(remove_sets(&site.backups, all).await)
+}
 
+/// Does the work of [`remove`], without the lock.
+pub async fn remove_sets(here: &SetDirectory, all: &[PrunePlan]) -> Vec<PruneResult> {
     let mut result = Vec::new();
     for pruning in all {
         let mut removed = PruneResult {
@@ -176,7 +199,7 @@ pub async fn remove(
             let name = &set.manifest.set;
             let gone = match &pruning.location_listing.store {
                 None => set.remove(),
-                Some(store) => store::remove(store.as_ref(), name, &site.backups).await,
+                Some(store) => store::remove(store.as_ref(), name, here).await,
             };
             match gone {
                 Ok(()) => removed.names.push(name.clone()),
@@ -185,7 +208,7 @@ pub async fn remove(
         }
         result.push(removed);
     }
-    Ok(result)
+    result
 }
 
 #[cfg(test)]

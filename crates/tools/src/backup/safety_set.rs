@@ -15,6 +15,32 @@ pub async fn take_verified(cx: &RunContext, hosts: Vec<String>) -> Result<String
     Ok(format!("{} is VERIFIED", set.manifest.set))
 }
 
+/// Takes the set with which an operation ends, because it has outdated the older ones. Returns the
+/// step's result text. A failed drill is only a warning: the controller may have no etcd for it.
+pub async fn take_closing_set(
+    cx: &RunContext,
+    hosts: Vec<String>,
+    programs: &DrillPrograms,
+) -> Result<String, OperationError> {
+    let set = take_set(cx, hosts).await?;
+    let name = &set.manifest.set;
+    if let Err(why) = drill::drill(&cx.site, &set, programs, cx).await {
+        cx.warn(None, format!("{name} is not verified: {}", why.message));
+        return Ok(format!("{name} created, not verified"));
+    }
+    Ok(format!("{name} is VERIFIED"))
+}
+
+/// Takes a set of these hosts. It goes to the stores when the operation has ended.
+pub async fn take_set(cx: &RunContext, hosts: Vec<String>) -> Result<BackupSet, OperationError> {
+    let options = super::CreateBackupOptions {
+        hosts,
+        more: Vec::new(),
+        seal: choose_encryption(&cx.site, cx)?,
+    };
+    Box::pin(super::create(&cx.site, &options, cx)).await
+}
+
 /// Does the work of [`take_verified`], and has an API server read all Secrets with the set's own
 /// keys, and the other `encrypted` resources. If no API server can start, the drill warns, and the
 /// result text says so.
@@ -41,13 +67,7 @@ pub async fn take_decryptable(
 
 /// Takes a set of these hosts, and fails if it lacks one of them.
 async fn take_whole_set(cx: &RunContext, hosts: Vec<String>) -> Result<BackupSet, OperationError> {
-    let site = &cx.site;
-    let options = super::CreateBackupOptions {
-        hosts,
-        more: Vec::new(),
-        seal: choose_encryption(site, cx)?,
-    };
-    let set = Box::pin(super::create(site, &options, cx)).await?;
+    let set = take_set(cx, hosts).await?;
     if let Some(missing) = set.manifest.missing.first() {
         return Err(OperationError::new(format!(
             "the backup set lacks the files of {}: {}",

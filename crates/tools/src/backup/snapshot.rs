@@ -41,7 +41,9 @@ pub async fn import(
     let root = site.backups.clone();
     let imported =
         tokio::task::spawn_blocking(move || snapshot::import(&root, &file, &disks, &seal)).await;
-    Ok(imported.map_err(|error| OperationError::new(error.to_string()))??)
+    let set = imported.map_err(|error| OperationError::new(error.to_string()))??;
+    super::store_copies::note_new_set(&site.places(), &set)?;
+    Ok(set)
 }
 
 /// Connects to etcd and chooses the member from which to take a snapshot. Reports unreachable

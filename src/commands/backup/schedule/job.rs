@@ -62,7 +62,9 @@ pub(super) fn run(args: &RunScheduleArgs, context: &CommandContext) -> Result<u8
         Ok(()) => {
             if !history.missing_hosts.is_empty() {
                 let hosts = history.missing_hosts.join(", ");
-                context.print(&format!("{name} took a snapshot, but the set lacks the files of {hosts}; no old set was pruned\n"))?;
+                context.print(&format!(
+                    "{name} took a snapshot, but the set lacks the files of {hosts}\n"
+                ))?;
             }
             if let Some(url) = &job.ping {
                 ping(url)?;
@@ -144,26 +146,22 @@ fn run_commands(
         .and_then(|then| own_run_since(then, context));
     let is_usable = run.is_some_and(|(root, id)| root.join(id).join(USABLE).exists());
     let taken = if is_usable { Ok(()) } else { taken };
+    if set.manifest.lacks_essentials() {
+        return taken;
+    }
     history.succeeded = Some(set.manifest.taken);
 
-    // A failed store makes the run fail only after the drill: the set exists and is worth
-    // verifying.
+    // A failed store makes the run fail only at the end: the set exists and is worth verifying.
     if let Some(words) = &job.drill {
         let name = std::slice::from_ref(&set.manifest.set);
         command(&[words.as_slice(), name].concat())?;
         history.verified = Some(Timestamp::now());
     }
-    taken?;
     job_key::check_key(job, context).map_err(|why| (ExitKind::Failed.code(), why))?;
 
-    // Prune only after a new set was created and, if requested, verified. Don't prune after a
-    // partial set: the old sets may have the last files of a missing host.
-    if !set.manifest.partial()
-        && let Some(words) = &job.prune
-    {
-        command(words)?;
-    }
-    Ok(())
+    // Each location keeps its own newest sets, and a full store gets room only by pruning.
+    let pruned = job.prune.as_deref().map_or(Ok(()), command);
+    taken.and(pruned)
 }
 
 /// Returns the directory of run records and the ID of this process's last run since `then`, or

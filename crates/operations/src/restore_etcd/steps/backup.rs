@@ -2,11 +2,10 @@
 
 use crate::restore_etcd::restore_context::RestoreContext;
 use kopsrun_backup::BackupSet;
-use kopsrun_journal::MessageLevel;
+use kopsrun_facts::etcd::member_host;
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::step::StepDefinition;
-use kopsrun_tools::backup as sets;
-use kopsrun_tools::backup::drill;
+use kopsrun_tools::backup::safety_set;
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
     let sentence = "take the first backup set with the new cluster id; older sets still belong to this cluster";
@@ -15,8 +14,7 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
         .sentence(sentence)
 }
 
-/// Takes a set unless the restored cluster has a verified one. A failed drill is only a warning,
-/// because the controller may have no etcd to run it with.
+/// Takes a set unless an earlier attempt has left a verified one.
 async fn run(restore: &RestoreContext) -> Result<String, OperationError> {
     let id = format!("{:x}", restore.intent.cluster_id());
     let all_sets = kopsrun_backup::list(&restore.cx.site.backups)?.sets;
@@ -29,20 +27,6 @@ async fn run(restore: &RestoreContext) -> Result<String, OperationError> {
         return Ok(format!("{} is VERIFIED", set.manifest.set));
     }
 
-    let seal = sets::safety_set::choose_encryption(&restore.cx.site, &restore.cx)?;
-    let create = sets::CreateBackupOptions {
-        hosts: restore.hosts.iter().map(|host| host.name.clone()).collect(),
-        more: Vec::new(),
-        seal,
-    };
-    let set = sets::create(&restore.cx.site, &create, &restore.cx).await?;
-
-    if let Err(why) = drill::drill(&restore.cx.site, &set, &restore.programs, &restore.cx).await {
-        restore.note(
-            MessageLevel::Warning,
-            format!("{} is not verified: {}", set.manifest.set, why.message),
-        );
-        return Ok(format!("{} created, not verified", set.manifest.set));
-    }
-    Ok(format!("{} is VERIFIED", set.manifest.set))
+    let hosts = member_host::all_hosts(&restore.hosts, &restore.control_plane_hosts);
+    safety_set::take_closing_set(&restore.cx, hosts, &restore.programs).await
 }

@@ -129,6 +129,7 @@ fn remember(restore: &RestoreContext, view: &ClusterView) -> Result<(), Operatio
 
     let status = || view.members.iter().filter_map(|s| s.status.as_ref());
     let now = KnownCluster {
+        witness: None,
         at: Timestamp::now(),
         fingerprint,
         earlier,

@@ -9,6 +9,7 @@ use kopsrun_facts::etcd::member_host::RestoreHost;
 use kopsrun_facts::etcd::stored_members;
 use kopsrun_facts::etcd::v2_data::{self, V2Data};
 use kopsrun_journal::EventSink;
+use kopsrun_step_engine::groups;
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::{OperationError, SharedStep};
 use kopsrun_tools::backup::{self, drill};
@@ -69,16 +70,8 @@ async fn run(release_step: &ReleaseStep) -> Result<String, OperationError> {
         }
     }
 
-    let create = backup::CreateBackupOptions {
-        hosts: etcd_upgrade
-            .members
-            .iter()
-            .map(|member| member.host.name.clone())
-            .collect(),
-        more: Vec::new(),
-        seal: backup::safety_set::choose_encryption(site, &etcd_upgrade.cx)?,
-    };
-    let set = backup::create(site, &create, &etcd_upgrade.cx).await?;
+    // The control plane may be on other hosts, and a set without it is no backup.
+    let set = backup::safety_set::take_set(&etcd_upgrade.cx, groups::servers(site)).await?;
 
     let programs = drill::DrillPrograms {
         image: etcd_upgrade.releases[&release_step.version].image.clone(),

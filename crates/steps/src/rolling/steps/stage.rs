@@ -38,7 +38,7 @@ pub fn step(rollout: &Arc<RollingContext>, what: &str, mut hosts: Vec<String>) -
     let later: BTreeSet<_> = hosts.drain(hosts.len().min(HOSTS_AT_ONCE)..).collect();
     let step = StepDefinition::once(&format!("stage{}", rollout.step_suffix), run);
     let step = if later.is_empty() {
-        step.title(format!("Stage {what} on all machines"))
+        step.title(format!("Stage {what} on the selected machines"))
             .sentence(format!(
                 "put {what} on all selected machines; nothing is installed yet"
             ))

@@ -35,7 +35,7 @@ impl JobOverview {
             (None, Some(_)) if !self.missing_hosts.is_empty() => {
                 let hosts = kopsrun_step_engine::wording::list_some(&self.missing_hosts);
                 format!(
-                    "{}: the last set lacks the files of {hosts}, so no old set is pruned; {next}",
+                    "{}: the last set lacks the files of {hosts}; {next}",
                     self.name
                 )
             }

@@ -1,0 +1,97 @@
+//! Orders the sets by their data, and names what a restore of older data leaves behind. No I/O.
+//!
+//! Each restore raises the revision far above all earlier ones. So the revision orders data also
+//! across restores, and the time doesn't: the members of a replaced cluster can come back.
+
+use super::{ListedSet, SetCatalog};
+use jiff::Timestamp;
+use kopsrun_backup::{ClusterFingerprint, KnownCluster, find_stamp};
+use kopsrun_step_engine::PlanImpact;
+use kopsrun_step_engine::wording::list_some;
+
+impl ListedSet {
+    /// Returns a key that is greatest for the set with the newest data. Among equal data, a
+    /// verified set wins.
+    pub fn rank_data(&self) -> (i64, bool, Timestamp) {
+        (self.revision, self.verification.is_some(), self.taken)
+    }
+
+    fn describe_state(&self) -> &'static str {
+        match (&self.verification, self.has_failed) {
+            (Some(_), _) => "verified",
+            (None, true) => "failed its drill",
+            (None, false) => "not verified",
+        }
+    }
+}
+
+impl SetCatalog {
+    /// Returns the sets of the cluster that is `known` or has one of the `prints`, the oldest first.
+    /// They include those from before and after its restores, which have other etcd cluster IDs.
+    pub fn list_history(
+        &self,
+        known: Option<&KnownCluster>,
+        prints: &[ClusterFingerprint],
+    ) -> Vec<&ListedSet> {
+        let mut clusters: Vec<KnownCluster> = known.into_iter().cloned().collect();
+        clusters.extend(prints.iter().cloned().map(KnownCluster::from));
+        let is_of = |set: &ListedSet| {
+            let mut clusters = clusters.iter();
+            clusters.any(|cluster| cluster.matches_fingerprint(&set.cluster))
+        };
+
+        let own = self
+            .sets
+            .iter()
+            .rfind(|set| set.cluster.kube_system_uid.is_some() && is_of(set));
+        let uid = own.and_then(|set| set.cluster.kube_system_uid.as_ref());
+        let has_uid =
+            |set: &ListedSet| uid.is_some() && set.cluster.kube_system_uid.as_ref() == uid;
+        let sets = self.sets.iter();
+        sets.filter(|set| has_uid(set) || is_of(set)).collect()
+    }
+
+    /// Returns a LOST note for each source that has, or may have, data that is not in the data up to
+    /// `revision`. `sets` are those of the cluster.
+    pub fn describe_newer_data(&self, sets: &[&ListedSet], revision: i64) -> Vec<String> {
+        let included = sets.iter().filter(|set| set.revision <= revision);
+        let last = included.max_by_key(|set| (set.revision, set.taken));
+        let mut notes = Vec::new();
+
+        let mut newer = sets.to_vec();
+        newer.retain(|set| {
+            set.revision > revision || last.is_some_and(|last| set.taken > last.taken)
+        });
+        if let Some(newest) = newer.iter().max_by_key(|set| set.rank_data()) {
+            let others = match newer.len() - 1 {
+                0 => String::new(),
+                count => format!(", and {count} more"),
+            };
+            notes.push(format!(
+                "the later writes in backup set {} (revision {}, {}){others}",
+                newest.name,
+                newest.revision,
+                newest.describe_state()
+            ));
+        }
+
+        for why in &self.store_failures {
+            let why = &why.message;
+            notes.push(format!(
+                "newer data, if it is in a store that can't be listed: {why}"
+            ));
+        }
+
+        let mut unusable = self.list_unusable_sets();
+        unusable.retain(|name| last.is_none_or(|last| find_stamp(name) >= find_stamp(&last.name)));
+        if !unusable.is_empty() {
+            let names = list_some(unusable);
+            notes.push(format!(
+                "newer data, if it is in a set that is damaged or not trusted: {names}"
+            ));
+        }
+
+        let notes = notes.iter();
+        notes.map(|note| PlanImpact::Lost.describe(note)).collect()
+    }
+}

@@ -1,0 +1,110 @@
+//! The newest data wins against members that come back, an etcd that has started empty, and a second
+//! controller. Needs root and the lab.
+
+use crate::machines::{LOSE, TestLab, finish, wait_for};
+use std::time::Duration;
+
+const START: &str = "systemctl start --no-block etcd";
+const STOP: &str = "systemctl stop etcd";
+
+fn read_key(lab: &TestLab, host: &str, key: &str) -> String {
+    let value = lab.etcdctl(host, &["get", key, "--print-value-only"]);
+    value.trim().to_owned()
+}
+
+fn wait_until_serving(lab: &TestLab, host: &str) {
+    wait_for("etcd has a quorum", Duration::from_secs(60), || {
+        lab.attempt(&["etcdctl", host, "get", "a"]).code == 0
+    });
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn fenced_members_that_come_back_dont_displace_the_recovered_data() {
+    let lab = TestLab::with_etcd("return", "35");
+    lab.etcdctl("node1", &["put", "a", "before"]);
+    crate::disasters::proven_set(&lab);
+    for host in ["node2", "node3"] {
+        lab.sh(
+            host,
+            &format!("{STOP}; systemctl stop ssh.socket ssh || true"),
+        );
+    }
+    lab.kopsrun(&["recover", "--yes", "--fenced", "node2", "--fenced", "node3"]);
+    lab.etcdctl("node1", &["put", "a", "after"]);
+    for host in ["node2", "node3"] {
+        lab.sh(host, &format!("systemctl start ssh; {START}"));
+    }
+    wait_until_serving(&lab, "node2");
+    assert_eq!(read_key(&lab, "node2", "a"), "before");
+
+    let doctor = lab.kopsrun(&["doctor"]).text();
+    assert!(doctor.contains("node1 has the newest data"), "{doctor}");
+    assert!(!doctor.contains("replace-node node1"), "{doctor}");
+    lab.succeed(&["backup", "create"]);
+    lab.succeed(&["backup", "show", "latest", "a", "--raw"])
+        .says(0, &["after"]);
+
+    // Now only the old side answers.
+    lab.sh("node1", STOP);
+    lab.kopsrun(&["backup", "create"]).says(2, &["OLDER DATA"]);
+    let replace = ["replace-node", "node1", "--plan"];
+    lab.kopsrun(&replace)
+        .says(5, &["node1 has NEWER data", "recover --from node1"]);
+    lab.kopsrun(&[&replace[..], &["--discard-data"]].concat())
+        .says(0, &["LOST: the writes of another etcd cluster on node1"]);
+
+    lab.sh("node1", START);
+    wait_until_serving(&lab, "node1");
+    for host in ["node2", "node3"] {
+        lab.sh(host, STOP);
+    }
+    for host in ["node2", "node3"] {
+        lab.succeed(&["replace-node", host, "--discard-data", "--yes"]);
+        assert_eq!(read_key(&lab, host, "a"), "after");
+    }
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn an_emptied_member_is_noticed_after_its_revision_has_passed_the_old_one() {
+    let lab = TestLab::with("overtake", "etcd-35", &["node1"]);
+    lab.etcdctl("node1", &["put", "a", "real"]);
+    let set = crate::disasters::proven_set(&lab);
+    let is_new = "sed -i /INITIAL_CLUSTER_STATE/s/existing/new/ /etc/etcd.env";
+    lab.sh("node1", &format!("{LOSE}; {is_new}; {START}"));
+    wait_until_serving(&lab, "node1");
+    for count in 0..10 {
+        lab.etcdctl("node1", &["put", "b", &count.to_string()]);
+    }
+
+    lab.kopsrun(&["backup", "create", "--drill", "--keep", "last=1"])
+        .says(2, &["OTHER DATA"]);
+    lab.kopsrun(&["recover", "--yes"]).says(0, &[&set]);
+    assert_eq!(read_key(&lab, "node1", "a"), "real");
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn a_recovery_that_waits_for_an_answer_keeps_others_out_and_looks_again() {
+    let lab = TestLab::with_etcd("late", "35");
+    lab.etcdctl("node1", &["put", "a", "in the backup"]);
+    let set = crate::disasters::proven_set(&lab);
+    lab.etcdctl("node1", &["put", "a", "newer"]);
+    for host in ["node2", "node3"] {
+        lab.sh(host, STOP);
+    }
+
+    let meanwhile = || {
+        let other = tempfile::tempdir().expect("a directory");
+        let mut second = lab.command(&["recover", "--yes"]);
+        finish(second.env("XDG_STATE_HOME", other.path()))
+            .says(6, &["locked by 'kopsrun restore etcd"]);
+        lab.sh("node2", START);
+        wait_until_serving(&lab, "node2");
+    };
+    lab.run_and_answer(&["restore", "etcd", &set], meanwhile)
+        .says(5, &["etcd has quorum again"]);
+    assert_eq!(read_key(&lab, "node1", "a"), "newer");
+    assert_eq!(lab.sh("node1", "cat /run/kopsrun-recovery.lock"), "");
+}
