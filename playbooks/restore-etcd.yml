@@ -9,6 +9,7 @@
 #   tag restore        restore the snapshot and configure the new etcd cluster
 #   tag start          start etcd; this can't be undone
 #   kopsrun            raise the etcd revision, and verify that all members have the same data
+#   kopsrun            delete the set's bootstrap tokens, except those that were still there before the restore
 #   kopsrun            if kubespray's control-plane machines are all empty: install them from the set, with the tags prepare, tools and runtime of add-node.yml
 #   tag control-plane  start the Kubernetes control plane again, as static pods or as services
 #   kopsrun            restart the kubelet and kube-proxy on all nodes, and take a new backup

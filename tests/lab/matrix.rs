@@ -35,6 +35,7 @@ const REPEATED: &[&str] = &[
     "before-node",
     "authorities",
     "trial",
+    "bootstrap-tokens",
     "node-marks",
     "pods",
     "health",

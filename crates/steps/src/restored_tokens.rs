@@ -1,105 +1,136 @@
-//! Finds the bootstrap tokens that a backup set has brought back. Such a token depends on no key,
+//! Deletes the bootstrap tokens that a backup set has brought back. Such a token depends on no key,
 //! so it gets a node certificate even after a rotation. Only its deletion revokes it.
+//!
+//! The tokens are deleted in etcd itself. That needs no API server and no encryption key, and no
+//! admission webhook can refuse it.
 
-use jiff::Timestamp;
 use kopsrun_backup::BackupSet;
-use kopsrun_cluster::kube::{BootstrapToken, KubeClient};
+use kopsrun_backup::manifest::SetManifest;
+use kopsrun_cluster::EtcdCluster;
+use kopsrun_cluster::kube::BootstrapToken;
+use kopsrun_facts::encryption::format_mark;
 use kopsrun_journal::EventSink;
-use kopsrun_step_engine::hint::{OperatorHint, quote_value};
+use kopsrun_step_engine::hint::quote_value;
+use kopsrun_step_engine::wording::{count_of, list_some};
 use kopsrun_step_engine::{OperationError, RunContext};
+use std::collections::BTreeMap;
 
-/// Returns true if the token was last written before the restore, and is not among the `live`
-/// tokens from before the restore. Revisions decide, because the clocks may differ.
-fn has_returned(token: &BootstrapToken, set_revision: i64, live: &[BootstrapToken]) -> bool {
-    let is_from_set = token.revision.is_some_and(|own| own <= set_revision);
-    is_from_set && live.iter().all(|other| other.uid != token.uid)
+pub const STEP_ID: &str = "bootstrap-tokens";
+pub const STEP_TITLE: &str = "Delete the backup's bootstrap tokens";
+/// The note of a plan that doesn't know the tokens from before the restore.
+pub const ALL_DELETED: &str = "all bootstrap tokens in the backup are deleted, because they may have been revoked since. An autoscaler then needs a new one";
+
+/// The part of a Secret's etcd key between the API server's `--etcd-prefix` and the name.
+const SYSTEM_SECRETS: &str = "/secrets/kube-system/";
+/// An etcd key which says that the remaining tokens of the set were valid before the restore. A
+/// repeated run may no longer know that. Its value is the cluster ID, which each restore changes.
+const CHECKED_MARK: &str = "/kopsrun/tokens-checked";
+
+/// Returns the name of the Secret if the etcd key is that of a bootstrap token.
+fn find_token_name(key: &str) -> Option<&str> {
+    let (_, name) = key.rsplit_once(SYSTEM_SECRETS)?;
+    name.starts_with(BootstrapToken::NAME_PREFIX)
+        .then_some(name)
 }
 
-async fn list_returned(
-    kube: &KubeClient,
-    set: &BackupSet,
+/// Returns the etcd keys of the tokens that come from the set, and that are not among the `live`
+/// tokens from before the restore.
+fn select_returned<'a>(
+    revisions: &'a BTreeMap<Vec<u8>, i64>,
+    set: &SetManifest,
     live: &[BootstrapToken],
-) -> Result<Vec<BootstrapToken>, OperationError> {
-    let mut tokens = kube.list_bootstrap_tokens().await?;
-    tokens.retain(|token| has_returned(token, set.manifest.revision(), live));
-    Ok(tokens)
+) -> Vec<&'a str> {
+    let keys = revisions.iter().filter_map(|(key, revision)| {
+        let key = str::from_utf8(key).ok()?;
+        let name = find_token_name(key)?;
+        // A later token may have the name. A rotation of the Secrets' key changes each revision.
+        let is_same = |token: &BootstrapToken| {
+            let is_older = token.created.is_some_and(|created| created <= set.taken);
+            token.name == name && (is_older || token.revision == Some(*revision))
+        };
+        (*revision <= set.revision() && !live.iter().any(is_same)).then_some(key)
+    });
+    keys.collect()
 }
 
-/// Deletes the tokens of the set that are not among the `live` tokens from before the restore.
-pub async fn delete_revoked_tokens(
+/// Deletes the tokens of the set, except those that were `live` just before the restore. Returns
+/// the result for the step.
+pub async fn delete_returned_tokens(
     cx: &RunContext,
-    kube: &KubeClient,
+    etcd: &EtcdCluster,
     set: &BackupSet,
     live: &[BootstrapToken],
-) -> Result<(), OperationError> {
-    for token in list_returned(kube, set, live).await? {
-        kube.delete_bootstrap_token(&token).await?;
-        let name = quote_value(&token.name);
-        let text = format!("deleted the Secret {name} again: it was revoked since the backup");
+) -> Result<String, OperationError> {
+    let mark = format_mark(etcd).await?;
+    if etcd.get(CHECKED_MARK).await?.as_ref() == Some(&mark) {
+        return Ok("an earlier run has deleted them".to_owned());
+    }
+
+    let revisions = etcd.list_key_revisions().await?;
+    let returned = select_returned(&revisions, &set.manifest, live);
+    for key in &returned {
+        etcd.delete_key(key).await?;
+    }
+    if !live.is_empty() {
+        etcd.put(CHECKED_MARK, &mark).await?;
+    }
+
+    if !returned.is_empty() {
+        let names = returned.iter().filter_map(|key| find_token_name(key));
+        let names = list_some(names.map(quote_value));
+        let text = format!(
+            "deleted {names}; if a program joins nodes with such a token, give it a new one: kubeadm token create"
+        );
         cx.inform(None, text);
     }
-    Ok(())
-}
-
-/// Returns a hint for each unexpired token of the set that is not known to have been `live` before
-/// the restore. The operator must decide, because an autoscaler may need the token.
-pub async fn advise_on_tokens(
-    kube: &KubeClient,
-    set: &BackupSet,
-    live: &[BootstrapToken],
-) -> Vec<OperatorHint> {
-    match list_returned(kube, set, live).await {
-        Ok(tokens) => {
-            let now = Timestamp::now();
-            let hints = tokens
-                .iter()
-                .filter_map(|token| advise_deleting(token, now));
-            hints.collect()
-        }
-        Err(why) => vec![OperatorHint::from(format!(
-            "bootstrap tokens that were revoked since the backup may be valid again: {}",
-            why.message
-        ))],
-    }
-}
-
-fn advise_deleting(token: &BootstrapToken, now: Timestamp) -> Option<OperatorHint> {
-    let is_valid = token.expires.is_none_or(|expires| expires > now);
-    is_valid.then(|| {
-        OperatorHint::from(format!(
-            "a bootstrap token from the backup is valid, and can get a certificate for any node; if it was revoked or may have leaked: kubectl -n kube-system delete secret {}",
-            quote_value(&token.name)
-        ))
-    })
+    Ok(format!("{} deleted", count_of(returned.len(), "token")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use jiff::SignedDuration;
+    use kopsrun_facts::test_objects::make_backup_set;
 
-    fn make_token(uid: &str, revision: i64) -> BootstrapToken {
-        BootstrapToken {
-            name: "bootstrap-token-abcdef".to_owned(),
-            uid: Some(uid.to_owned()),
-            revision: Some(revision),
-            expires: None,
-        }
+    const KEPT: &str = "/registry/secrets/kube-system/bootstrap-token-kept00";
+    const CHANGED: &str = "/registry/secrets/kube-system/bootstrap-token-newpwd";
+    const REVOKED: &str = "/own-prefix/secrets/kube-system/bootstrap-token-leaked";
+
+    fn make_revisions() -> BTreeMap<Vec<u8>, i64> {
+        let keys = [
+            (KEPT, 5),
+            (CHANGED, 6),
+            (REVOKED, 100),
+            ("/registry/secrets/kube-system/bootstrap-token-later0", 101),
+            ("/registry/secrets/kube-system/registry-login", 7),
+            ("/registry/secrets/default/bootstrap-token-tenant", 8),
+        ];
+        keys.map(|(key, revision)| (key.into(), revision)).into()
     }
 
     #[test]
-    fn only_a_token_of_the_set_that_was_gone_has_returned() {
-        let live = [make_token("kept", 5)];
-        assert!(has_returned(&make_token("revoked", 100), 100, &live));
-        assert!(!has_returned(&make_token("kept", 5), 100, &live));
-        assert!(!has_returned(&make_token("later", 101), 100, &live));
+    fn only_a_token_that_was_seen_before_the_restore_stays() {
+        let set = make_backup_set(&[], &[]).manifest;
+        let hour = SignedDuration::from_hours(1);
+        let live = [(KEPT, set.taken - hour), (CHANGED, set.taken + hour)];
+        let live = live.map(|(key, created)| BootstrapToken {
+            name: find_token_name(key).expect("a token").to_owned(),
+            uid: None,
+            revision: Some(200),
+            created: Some(created),
+        });
+
+        let revisions = make_revisions();
+        assert_eq!(select_returned(&revisions, &set, &live), [REVOKED, CHANGED]);
     }
 
     #[test]
-    fn an_expired_token_gets_no_hint() {
-        let now = Timestamp::UNIX_EPOCH;
-        let mut token = make_token("old", 5);
-        assert!(advise_deleting(&token, now).is_some());
-        token.expires = Some(now);
-        assert!(advise_deleting(&token, now).is_none());
+    fn no_token_of_the_set_stays_if_the_live_ones_are_unknown() {
+        let set = make_backup_set(&[], &[]).manifest;
+        let revisions = make_revisions();
+        assert_eq!(
+            select_returned(&revisions, &set, &[]),
+            [REVOKED, KEPT, CHANGED]
+        );
     }
 }

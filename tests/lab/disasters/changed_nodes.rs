@@ -70,7 +70,10 @@ fn a_rollback_keeps_the_newest_nodes_and_leaves_no_lock() {
     let config = ["-n=kube-system", "configmap/kubelet-config"];
     let patch = r#"-p={"data":{"newer":"kept"}}"#;
     lab.patiently(&["kubectl", "patch", config[0], config[1], patch]);
-    let ran = lab.kopsrun(&["restore", "etcd", &set, "--rollback", "--yes"]);
+    // The second run no longer knows which tokens were valid.
+    let rollback = ["restore", "etcd", &set, "--rollback", "--yes"];
+    lab.kill_after(&rollback, "node-marks");
+    let ran = lab.kopsrun(&rollback);
     eprintln!("{ran}");
     ran.says(0, &["2 members with the same"]);
 

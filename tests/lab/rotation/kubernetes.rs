@@ -205,6 +205,7 @@ fn five_nodes_of_kubespray_get_new_keys_while_they_serve() {
     lab.sh("node1", "rm /etc/kubernetes/ops.conf");
     replace_machine(lab, "node5");
     commit_keys(&cluster, false);
+    assert_eq!(lab.sh("node1", "kubeadm token list"), "");
     assert_healthy(&cluster, "the rotation");
 }
 

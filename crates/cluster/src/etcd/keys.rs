@@ -52,6 +52,18 @@ impl EtcdCluster {
         .map(drop)
     }
 
+    /// Deletes one key. A missing key is no error.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
+    pub async fn delete_key(&self, key: &str) -> Result<(), EtcdError> {
+        self.call_any_member("delete a key", CALL_LIMIT, |mut client| async move {
+            client.delete(key, None).await
+        })
+        .await
+        .map(drop)
+    }
+
     /// Reads a key linearizably from one member, which proves that this member serves the data.
     ///
     /// # Errors

@@ -40,22 +40,23 @@ pub struct BootstrapToken {
     pub uid: Option<String>,
     /// The etcd revision of the last write.
     pub revision: Option<i64>,
-    pub expires: Option<Timestamp>,
+    /// `None` in the record of a run of an earlier release.
+    pub created: Option<Timestamp>,
 }
 
 impl BootstrapToken {
     /// The type of the Secret.
     pub const TYPE: &str = "bootstrap.kubernetes.io/token";
+    /// The beginning of the Secret's name.
+    pub const NAME_PREFIX: &str = TOKEN;
 
     fn from_secret(object: Object) -> Self {
-        let expiration = object.data.as_ref().and_then(|data| data.get("expiration"));
-        let expires = expiration.and_then(|text| String::from_utf8_lossy(&text.0).parse().ok());
         let version = object.metadata.resource_version;
         Self {
             name: object.metadata.name.unwrap_or_default(),
             uid: object.metadata.uid,
             revision: version.and_then(|version| version.parse().ok()),
-            expires,
+            created: object.metadata.creation_timestamp.map(|time| time.0),
         }
     }
 }

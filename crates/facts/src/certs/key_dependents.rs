@@ -6,7 +6,7 @@ use crate::settings::{items, to_text};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
-use kopsrun_cluster::kube::{BootstrapToken, KubeClient};
+use kopsrun_cluster::kube::KubeClient;
 use kopsrun_safe_types::secret::Secret;
 use kopsrun_step_engine::OperationError;
 use serde_json::Value as Json;
@@ -156,8 +156,7 @@ pub async fn list_credential_objects(
                 .filter_map(|value| find_dependency(decode(value).expose(), keys))
                 .max();
             let secret_type = object["type"].as_str().unwrap_or_default();
-            if dependency.is_some() || [BootstrapToken::TYPE, ACCOUNT_TOKEN].contains(&secret_type)
-            {
+            if dependency.is_some() || secret_type == ACCOUNT_TOKEN {
                 found.push(CredentialObject {
                     kind,
                     name: name_object(&object),

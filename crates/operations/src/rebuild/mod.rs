@@ -34,6 +34,7 @@ use kopsrun_step_engine::{
 };
 use kopsrun_steps::create::{self, ClusterPresence, ClusterSeed};
 use kopsrun_steps::readiness::ReadyTimeout;
+use kopsrun_steps::restored_tokens;
 use kopsrun_steps::set_changes::{LatestEtcdData, compare_set};
 use newer_versions::compare_versions;
 use serde::{Deserialize, Serialize};
@@ -140,7 +141,6 @@ impl Operation for RebuildOptions {
             contents,
             workload_timeout: self.workload_timeout.0,
             workloads: OnceLock::new(),
-            token_hints: OnceLock::new(),
             pods: Default::default(),
         });
         let seed = ClusterSeed {
@@ -211,7 +211,6 @@ impl Operation for RebuildOptions {
             rebuild.workloads.get().map_or("", String::as_str)
         ))
         .hints(advise_on_workers(rebuild, &facts.left_out))
-        .hints(rebuild.token_hints.get().cloned().unwrap_or_default())
         .hint(if rebuild.keeps_etcd() {
             "if the lost machines had volumes, restore them from their own backups"
         } else {
@@ -368,6 +367,7 @@ fn describe_loss(
     let mut notes = vec![
         "the contents of volumes are not in a backup set".to_owned(),
         "the lost machines must stay powered off: they have the same CAs and names".to_owned(),
+        restored_tokens::ALL_DELETED.to_owned(),
     ];
 
     let hosts = spec.hosts();

@@ -175,6 +175,9 @@ pub(crate) fn preview_restore(
         notes.push("the etcd tools on the hosts are older than 3.5.13: clients that connect before the control plane starts may see stale data".to_owned());
     }
     notes.extend(plan::describe_members(machines.len(), &options.overrides));
+    if !groups::control_plane_hosts(site).is_empty() {
+        notes.push(kopsrun_steps::restored_tokens::ALL_DELETED.to_owned());
+    }
     notes.extend(chosen.notes);
     notes.extend(control_plane_hosts?.1);
     Ok(notes)
@@ -247,6 +250,7 @@ mod tests {
     use super::*;
     use crate::operation::draw_operation;
     use kopsrun_backup::BackupSet;
+    use kopsrun_facts::test_objects::make_backup_set;
     use kopsrun_step_engine::test_cluster::{TestCluster, assert_plan};
     use kopsrun_tools::backup::drill;
 
@@ -259,12 +263,13 @@ mod tests {
             ..RestoreEtcdOptions::default()
         };
 
-        let manifest = serde_json::json!({
-            "version": 1, "set": options.set, "taken": jiff::Timestamp::UNIX_EPOCH, "paths": [], "nodes": [],
-        });
+        let mut manifest = make_backup_set(&[], &[]).manifest;
+        let snapshot = manifest.snapshot.as_mut().expect("a snapshot");
+        let resources = &mut snapshot.summary.resources;
+        resources.insert("namespaces".to_owned(), 4);
         let set = BackupSet {
             dir: dir.to_owned(),
-            manifest: serde_json::from_value(manifest).expect("a manifest"),
+            manifest,
             directory: site.backups.clone(),
         };
 

@@ -20,6 +20,7 @@ use kopsrun_state::{ClusterState, PlanResult};
 use kopsrun_step_engine::tagged_playbook::{StepFileRun, vars};
 use kopsrun_step_engine::{OperationError, RunContext};
 use kopsrun_steps::restored_pods::PodComparison;
+use kopsrun_steps::restored_tokens;
 use kopsrun_tools::backup::drill;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
@@ -98,10 +99,15 @@ impl RestoreContext {
         self.newest_objects.as_ref()?.tokens.as_deref()
     }
 
-    /// Returns the plan's note on the bootstrap tokens, if the revoked ones are known.
+    /// Returns the plan's note on the bootstrap tokens, or `None` if the set is not of Kubernetes.
     pub(super) fn describe_tokens(&self) -> Option<String> {
-        let note = "bootstrap tokens that were deleted since the backup are deleted again";
-        self.find_live_tokens().is_some().then(|| note.to_owned())
+        // An earlier attempt may have known the live tokens.
+        let note = if self.running || self.find_live_tokens().is_some() {
+            "bootstrap tokens in the backup are deleted, unless they were still there just before the restore"
+        } else {
+            restored_tokens::ALL_DELETED
+        };
+        self.set.manifest.has_kubernetes().then(|| note.to_owned())
     }
 
     /// Returns `None` if a restored member is at an address of the set.

@@ -51,6 +51,7 @@ pub(super) fn decide(
         notes.extend(dependents);
         let leaves = options.goal.name_keys().1;
         notes.push(PlanImpact::Lost.describe(format!("every kubeconfig, certificate and token from the {leaves} keys stops working, also outside the cluster")));
+        notes.extend(rotation.describe_bootstrap_tokens(state)?);
     }
 
     Ok(RotateCertsFindings {

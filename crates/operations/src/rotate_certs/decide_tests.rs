@@ -1,7 +1,10 @@
 use super::*;
+use crate::Operation;
+use kopsrun_cluster::kube::BootstrapToken;
 use kopsrun_cluster::machine::{ComponentConfig, ComponentState, ComponentSupervisor};
 use kopsrun_facts::certs::credential_file::PemBlock;
 use kopsrun_facts::certs::host_credentials::CredentialFiles;
+use kopsrun_facts::certs::key_dependents::{CredentialObject, SignedRequest};
 use kopsrun_facts::certs::rotation::{KeyPurpose, RECORD, RotatedKey, RotationRecord};
 use kopsrun_facts::certs::test_pki::{
     TestCertificate, describe_rotation, make_credentials, parse_files,
@@ -140,10 +143,28 @@ impl RotationCase {
         let holders = ["hosts", "node1", "token_holders", "node1", &hash];
         state.plant(&holders, self.pods_with_old_token);
 
+        let token = json!([{ "name": "bootstrap-token-abcdef" }]);
+        let tokens: Vec<BootstrapToken> = serde_json::from_value(token).expect("tokens");
+        state.plant(&["bootstrap_tokens"], tokens);
+        state.plant(&["signed_requests"], Vec::<SignedRequest>::new());
+        let [old, new] = [&self.old, &self.new].map(|ca| PemBlock::parse_all(ca.pem.as_bytes()));
+        let [old, new] = [old, new].map(|blocks| blocks[0].key_hash());
+        let key = format!("the old Kubernetes CA {old} {new}");
+        let objects = Vec::<CredentialObject>::new();
+        state.plant(&["credential_objects", &key], objects);
+
         let options = self.options;
         state.result(|state| {
             Ok(match decide(cx, &options, state).attempt()? {
-                Ok(findings) => format!("planned: {}", findings.notes.join("; ")),
+                Ok(findings) => {
+                    let part = options.plan(cx, &findings).ok().expect("a plan").part;
+                    let steps: Vec<_> = part.planned.into_iter().map(|step| step.id).collect();
+                    format!(
+                        "planned: {}; {}",
+                        findings.notes.join("; "),
+                        steps.join(" ")
+                    )
+                }
                 Err(why) => format!("refused: {}", why.to_line()),
             })
         })
@@ -281,13 +302,30 @@ fn a_commit_is_refused_while_a_host_or_a_pod_needs_the_old_keys() {
     case.assert_refusal("these pods still have old tokens: shop/web on node1");
 }
 
-#[test]
-fn a_commit_is_refused_while_the_network_has_an_old_certificate() {
+/// Returns a case in which the host uses the new CA, and still trusts the old one.
+fn make_commit() -> RotationCase {
     let mut case = RotationCase::under_way(KeyPurpose::Kubernetes);
     case.options.goal = RotationGoal::Commit;
     case.host = make_server(&case.new);
     let both = case.new.pem.clone() + &case.old.pem;
     case.host.files.extend(parse_files(&[("/ca.crt", &both)]));
+    case
+}
+
+#[test]
+fn a_commit_deletes_the_bootstrap_tokens_after_the_old_keys() {
+    let text = make_commit().describe_decision();
+    let note = "LOST: all bootstrap tokens are deleted: bootstrap-token-abcdef";
+    assert!(text.contains(note), "{text}");
+    assert!(text.contains("bootstrap-tokens publish-drop"), "{text}");
+
+    let text = RotationCase::new().describe_decision();
+    assert!(!text.contains("bootstrap"), "{text}");
+}
+
+#[test]
+fn a_commit_is_refused_while_the_network_has_an_old_certificate() {
+    let mut case = make_commit();
     let client = TestCertificate::leaf("calico", &case.old);
     case.host.foreign = parse_files(&[("/etc/cni/net.d/calico.crt", &client.pem)]);
 

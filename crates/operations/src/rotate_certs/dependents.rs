@@ -4,7 +4,6 @@ use super::RotationGoal;
 use super::context::RotateContext;
 use super::phase::{KeySuccession, TrustPhase};
 use jiff::Timestamp;
-use kopsrun_cluster::kube::BootstrapToken;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_facts::certs::credential_paths::NETWORK_DIRECTORIES;
 use kopsrun_facts::certs::host_credentials::HostCredentials;
@@ -97,9 +96,6 @@ impl RotateContext {
             let name = &object.name;
             if let Some(text) = &object.dependency {
                 notes.push(format!("the {} {name} {text}", object.kind));
-            }
-            if is_commit && object.secret_type == BootstrapToken::TYPE {
-                notes.push(format!("STAYS VALID, and can get a certificate for any node: the Secret {name}; delete it if it may have leaked"));
             }
             if object.secret_type == ACCOUNT_TOKEN && is_recent(object.created) {
                 recent.push(format!("the token Secret {name}"));

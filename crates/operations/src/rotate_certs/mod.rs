@@ -4,6 +4,7 @@
 //!
 //! The order is that of <https://kubernetes.io/docs/tasks/tls/manual-rotation-of-ca-certificates/>.
 
+mod bootstrap_tokens;
 mod change_hosts;
 mod context;
 mod decide;
@@ -158,7 +159,7 @@ impl Operation for RotateCertsOptions {
                 .hint("give new credentials to all people and programs outside the cluster")
                 .hint(suggest_command("then see what still needs the old keys", "kopsrun certs rotate --commit --plan")),
             RotationGoal::Back => OperationReport::done(proof),
-            RotationGoal::Commit => OperationReport::done(proof).hint("older backup sets have the old keys, and a rebuild from one brings them back").hints(if_kubernetes("bootstrap tokens depend on no key and still work; list them on a control-plane node: kubeadm token list")),
+            RotationGoal::Commit => OperationReport::done(proof).hint("older backup sets have the old keys, and a rebuild from one brings them back").hints(facts.rotation.deletes_bootstrap_tokens().then_some("if a program joins nodes with a bootstrap token, give it a new one: kubeadm token create")),
             RotationGoal::Extend => OperationReport::done("all hosts have the renewed CAs")
                 .hints(if_kubernetes("running pods and kubeconfigs outside the cluster keep the old expiry date: restart or replace them before it"))
                 .hint(suggest_command("back up the new certificates", "kopsrun backup create --only certs")),

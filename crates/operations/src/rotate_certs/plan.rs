@@ -1,9 +1,9 @@
 //! Plans the steps of each goal of a rotation, in the order in which they run.
 
-use super::RotationGoal;
 use super::change_hosts::plan_phase;
 use super::context::RotateContext;
 use super::phase::TrustPhase;
+use super::{RotationGoal, bootstrap_tokens};
 use kopsrun_cluster::ObservedMember;
 use kopsrun_facts::certs::credential_file::PemSection;
 use kopsrun_facts::certs::rotation::{DIRECTORY, KeyPurpose};
@@ -223,6 +223,10 @@ pub(super) fn plan_steps(
     let end = PlanPart::concat([
         &when(has_tokens && !is_commit_begun, readers),
         &drop,
+        &when(
+            rotation.deletes_bootstrap_tokens(),
+            bootstrap_tokens::step(),
+        ),
         &plan_publication(rotation, "publish-drop", TrustPhase::Drop),
         &plan_port_check(
             rotation,

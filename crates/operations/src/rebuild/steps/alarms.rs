@@ -37,12 +37,7 @@ async fn check_external(rebuild_context: &RebuildContext) -> Result<String, Oper
 }
 
 async fn run(rebuild_context: &RebuildContext) -> Result<String, OperationError> {
-    let etcd = status::open_through(&[rebuild_context
-        .cx
-        .site
-        .host(&rebuild_context.init_host)
-        .await?])
-    .await?;
+    let etcd = rebuild_context.open_etcd().await?;
     etcd.disarm_former_members().await?;
     etcd.check_writes().await?;
 

@@ -7,6 +7,7 @@ mod old_addresses;
 mod pods;
 mod restore;
 mod stale_objects;
+mod tokens;
 mod webhooks;
 mod workers;
 mod workloads;
@@ -15,13 +16,14 @@ use super::kept_workers::KeptWorkers;
 use super::set_contents::SetContents;
 use constcat::concat;
 use indexmap::IndexMap;
+use kopsrun_cluster::EtcdCluster;
 use kopsrun_cluster::kube::{KubeClient, Node, PORT};
 use kopsrun_cluster::machine::layout::ADMIN_KUBECONFIG;
 pub(super) use kopsrun_cluster::machine::layout::ETCD_DATA;
+use kopsrun_facts::etcd::status;
 use kopsrun_facts::node::{self, api};
 use kopsrun_facts::spec::ClusterSpec;
 use kopsrun_facts::urls;
-use kopsrun_step_engine::hint::OperatorHint;
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::{OperationError, PlanPart, RunContext, pause};
 use kopsrun_steps::restored_pods::PodComparison;
@@ -47,8 +49,6 @@ pub(crate) struct RebuildContext {
     pub(super) workload_timeout: Duration,
     /// A text that says how many pods are running, for the final report.
     pub(super) workloads: OnceLock<String>,
-    /// The hints on the bootstrap tokens of the set, for the final report.
-    pub(super) token_hints: OnceLock<Vec<OperatorHint>>,
     pub(super) pods: PodComparison,
 }
 
@@ -65,7 +65,7 @@ pub(super) fn before_init(rebuild_context: &Arc<RebuildContext>) -> PlanPart {
 pub(super) fn after_init(rebuild_context: &Arc<RebuildContext>) -> PlanPart {
     let mut first = PlanPart::default();
     if !rebuild_context.keeps_etcd() {
-        first = bind_steps(rebuild_context, [alarms::step()]);
+        first = bind_steps(rebuild_context, [alarms::step(), tokens::step()]);
     }
     let objects = [webhooks::exempt_step(), stale_objects::step()];
     first
@@ -137,6 +137,12 @@ impl RebuildContext {
     /// are never used, because they may lead to another cluster.
     async fn kube(&self) -> Result<KubeClient, OperationError> {
         api::connect_control_plane(&self.cx.site, &self.init_host).await
+    }
+
+    /// Connects to the restored etcd member on the first control-plane host.
+    async fn open_etcd(&self) -> Result<EtcdCluster, OperationError> {
+        let remote = self.cx.site.host(&self.init_host).await?;
+        Ok(status::open_through(&[remote]).await?)
     }
 
     /// Changes one object, if it exists and `change` makes a difference.

@@ -8,7 +8,6 @@ use kopsrun_journal::EventSink;
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::wording::{count_of, list_some};
-use kopsrun_steps::restored_tokens::advise_on_tokens;
 use kopsrun_tools::backup::record;
 use std::time::Duration;
 
@@ -56,11 +55,6 @@ async fn run(rebuild_context: &RebuildContext) -> Result<String, OperationError>
         differences::compare_images(&rebuild_context.contents.unpacked.images, &images)
     {
         cx.warn(None, difference);
-    }
-
-    if !rebuild_context.keeps_etcd() {
-        let hints = advise_on_tokens(&kube, &rebuild_context.contents.set, &[]).await;
-        rebuild_context.token_hints.get_or_init(|| hints);
     }
 
     let ready = describe_ready(&workloads);

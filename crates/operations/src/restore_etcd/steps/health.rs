@@ -11,7 +11,6 @@ use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::wording::{count_of, list_some};
 use kopsrun_step_engine::{OperationError, groups};
-use kopsrun_steps::restored_tokens::{advise_on_tokens, delete_revoked_tokens};
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -56,28 +55,15 @@ async fn run(restore: &RestoreContext) -> Result<String, OperationError> {
     };
     let health = match connect.await {
         Ok((kube, nodes)) => {
-            let token_hints = check_tokens(restore, &kube).await;
             // The earlier step may have failed, or a kubelet may have registered its node since.
             node_marks::update_objects(restore, &kube, &nodes).await?;
-            let mut health = wait_for_health(restore, &kube).await?;
-            health.hints.extend(token_hints);
-            health
+            wait_for_health(restore, &kube).await?
         }
         // The marks must not be given up, because a fenced node may be among them.
         Err(why) if restore.newest_objects.is_some() => return Err(why),
         Err(why) => RestoredHealth::from_failure(&why.message),
     };
     Ok(restore.health.get_or_init(|| health).summary.clone())
-}
-
-/// Deletes the revoked bootstrap tokens that an earlier step has left. Returns the hints on those
-/// that remain, so a failure needs no message of its own.
-async fn check_tokens(restore: &RestoreContext, kube: &KubeClient) -> Vec<OperatorHint> {
-    let live = restore.find_live_tokens();
-    if let Some(live) = live {
-        drop(delete_revoked_tokens(&restore.cx, kube, &restore.set, live).await);
-    }
-    advise_on_tokens(kube, &restore.set, live.unwrap_or_default()).await
 }
 
 /// Returns the health when nothing is left to wait for, or at [`READY_LIMIT`].

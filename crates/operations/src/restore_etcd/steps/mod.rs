@@ -17,6 +17,7 @@ mod restore;
 mod revision;
 mod start;
 mod stop;
+mod tokens;
 mod verify;
 
 use super::restore_context::RestoreContext;
@@ -64,6 +65,9 @@ pub(super) fn steps(restore: &Arc<RestoreContext>) -> Vec<SharedStep> {
         all.extend(data);
     }
     all.extend(etcd);
+    if restore.set.manifest.has_kubernetes() {
+        all.push(tokens::step());
+    }
 
     let all = all.into_iter().map(|step| step.bind_context(restore));
     let mut all: Vec<SharedStep> = all.collect();

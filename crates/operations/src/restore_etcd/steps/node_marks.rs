@@ -5,7 +5,6 @@
 //! a Node is created here, before the kubelets restart. The kubelet then takes it over.
 //!
 //! The ConfigMaps that describe the machines are recorded and written together with the marks.
-//! Revoked bootstrap tokens are deleted at the same time.
 
 use super::config_maps::{read_live_maps, redirect_kubeadm, write_newest_maps};
 use crate::restore_etcd::COMMAND;
@@ -32,7 +31,6 @@ use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationError, groups, pause};
 use kopsrun_steps::labels_taints::{NodeMarks, ROLE, is_temporary};
 use kopsrun_steps::maintenance_cordon::is_maintenance_label;
-use kopsrun_steps::restored_tokens::delete_revoked_tokens;
 use kopsrun_steps::taints::retaint;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
@@ -114,7 +112,7 @@ async fn run(restore: &RestoreContext) -> Result<String, OperationError> {
     match connect_and_set(restore).await {
         Ok(result) => Ok(result),
         Err(why) => {
-            let text = format!("roles, taints, ConfigMaps or tokens are not up to date yet: {why}");
+            let text = format!("roles, taints or ConfigMaps are not up to date yet: {why}");
             restore.note(MessageLevel::Warning, text);
             Ok("left to the last step".to_owned())
         }
@@ -133,15 +131,9 @@ async fn connect_and_set(restore: &RestoreContext) -> Result<String, OperationEr
     let Some(kube) = node::open_if_there(&restore.cx.site).await? else {
         return Ok("there is no API server".to_owned());
     };
-    // Secrets that can't be decrypted must not keep the marks from being set.
-    let revoked = match restore.find_live_tokens() {
-        Some(live) => delete_revoked_tokens(&restore.cx, &kube, &restore.set, live).await,
-        None => Ok(()),
-    };
-
     let nodes = kube.nodes().await?;
     update_objects(restore, &kube, &nodes).await?;
-    revoked.map(|()| String::new())
+    Ok(String::new())
 }
 
 /// Makes the `restored` nodes and the ConfigMaps describe the machines as they are now.
