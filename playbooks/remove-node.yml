@@ -9,6 +9,7 @@
 #   tag save-keys  copy the keys that no other host has, because the next tag would delete them
 #   tag reset      remove the kubelet's credentials, so that it cannot rejoin the cluster
 #   kopsrun        take its etcd member out of the API servers' settings
+#   kopsrun        check that the other etcd members have a quorum and equal data, and delete the data of its member
 #   tag remove-keys
 #                  delete the cluster's private keys; kopsrun leaves out the last copy of a CA's key
 # If the removal is rolled back before the node is deleted:

@@ -19,8 +19,9 @@
 #
 # The order depends on the old member:
 #   it is dead or gone             A, B, C
-#   it is healthy, with --with     A, C, B; then the tags stop-old and aside on the old machine, if that is reachable
+#   it is healthy, with --with     A, C, B
 #   it is healthy, with --in-place B, A, C
+# With --with, the tags stop-old and aside follow on the old machine, if that is reachable. At the end kopsrun deletes that data.
 # Then kopsrun verifies that all members are healthy and have the same data. A separate etcd for events follows in the same way.
 # If a step fails after the learner was added and before its promotion, the learner is removed, and the tags stop-old and aside run again.
 #

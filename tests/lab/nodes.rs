@@ -435,6 +435,7 @@ fn a_control_plane_comes_and_goes(cluster: &KubeCluster) {
     let keys = "grep -rls -e 'PRIVATE KEY' -e client-key-data /etc/ssl/etcd /etc/kubernetes /root/.kube; :";
     let left = lab.sh("node1", keys);
     assert!(left.lines().all(|path| path == only_key), "{left}");
+    lab.sh("node1", "test ! -e /var/lib/etcd/member");
     lab.sh(
         "node1",
         &format!("test -s /var/lib/kopsrun-last-keys{only_key}"),

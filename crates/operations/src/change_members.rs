@@ -91,7 +91,10 @@ impl Operation for MemberChange {
                     "the API servers use it only when their --etcd-servers names it; to check that",
                     "kopsrun doctor",
                 )
-            })),
+            }))
+            .hints(matches!(self, Self::Remove(_)).then_some(
+                "its machine keeps the etcd data and the keys: wipe it, unless it gets a new member",
+            )),
             Some((_, why)) if ended.end == RunEnd::Interrupted => {
                 OperationReport::from_interruption(why)
             }

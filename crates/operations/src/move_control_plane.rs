@@ -202,6 +202,9 @@ impl Operation for ControlPlaneMove<'_> {
             notes.push("--in-place has no effect, because the machine is another one".to_owned());
         }
         notes.extend(leave.plan_part().notes);
+        if leave.has_machine() && groups::is_member(&cx.site, old) {
+            notes.push(kopsrun_steps::remove_data::describe_deletion(old));
+        }
 
         Ok(MoveFindings {
             addition: adds.then(|| self.build_addition().into()),

@@ -30,6 +30,7 @@ pub mod publish_trust;
 pub mod readiness;
 pub mod reconfigure;
 pub mod remove;
+pub mod remove_data;
 pub mod remove_keys;
 pub mod restored_pods;
 pub mod restored_tokens;

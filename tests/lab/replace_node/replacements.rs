@@ -104,8 +104,19 @@ fn with_a_spare(name: &str) -> MemberCluster {
 #[ignore = "make test-full"]
 fn a_member_moves_to_another_machine_and_back_from_a_dead_one() {
     let cluster = with_a_spare("with");
+    let lab = &cluster.lab;
+    let find_secret = |host| lab.sh(host, "grep -rls only-for-members /var/lib/etcd*; :");
+    lab.etcdctl("node3", &["put", "secret", "only-for-members"]);
+    assert_ne!(find_secret("node3"), "");
+    lab.sh("node3", "mkdir /var/lib/etcd/member.before-1");
+
     let moved = cluster.replace("node3", &["--with", "node4"]);
-    moved.says(0, &["3 voters, all healthy"]);
+    moved.says(
+        0,
+        &["3 voters, all healthy", "is deleted", "member.before-1"],
+    );
+    assert_eq!(find_secret("node3"), "");
+    lab.sh("node3", "test -d /var/lib/etcd*/member.before-1");
     cluster.is_whole(["node1", "node2", "node4"], "after the move");
     let active = "systemctl is-active etcd || true";
     assert_ne!(cluster.lab.sh("node3", active), "active");
@@ -114,6 +125,13 @@ fn a_member_moves_to_another_machine_and_back_from_a_dead_one() {
     let back = cluster.replace("node4", &["--with", "node3"]);
     back.says(0, &["3 voters, all healthy"]);
     cluster.is_whole(ALL, "after node4 was lost");
+
+    // The member is dead, but its machine answers.
+    lab.run(&["replace", "node4"]);
+    lab.sh("node2", "systemctl stop etcd");
+    let options = ["--with", "node4", "--accept-new-host-key", "node4"];
+    cluster.replace("node2", &options).says(0, &[]);
+    assert_eq!(find_secret("node2"), "");
 }
 
 /// Proves docs/security.md: "A host that leaves keeps no key of the cluster".

@@ -92,6 +92,12 @@ pub struct MemberFiles {
     has_only_other_files: bool,
 }
 
+impl MemberFiles {
+    pub fn data(&self) -> DataDirState {
+        self.data.unwrap_or(DataDirState::Unreadable)
+    }
+}
+
 impl MemberPaths {
     pub fn new(instances: &EtcdInstances, service: &EtcdService) -> Self {
         let state = instances.member.as_ref().map(|member| &member.state);

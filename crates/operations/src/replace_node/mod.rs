@@ -29,7 +29,7 @@ use kopsrun_steps::lock_cluster_for_intents;
 use kopsrun_steps::membership::{self, MemberFindings, MembershipRequest};
 use kopsrun_steps::order::{MemberParts, NodePlacement, order_steps};
 use kopsrun_steps::outcome;
-use kopsrun_steps::{drain, host_key, join, readiness, remove, remove_keys, route};
+use kopsrun_steps::{drain, host_key, join, readiness, remove, remove_data, remove_keys, route};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -218,9 +218,13 @@ impl Operation for ReplaceOptions {
             } else {
                 member.title.clone()
             };
+            let remove_data = self
+                .retires_machine(facts)
+                .then(|| remove_data::plan_part(cx, &self.node));
             return Ok(OperationPlan::new(
                 title,
                 order_steps(&node, &member.plan_parts())
+                    .followed_by(remove_data.unwrap_or_default())
                     .ends_with(remove_keys)
                     .with_time(5),
             ));

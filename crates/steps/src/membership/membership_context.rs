@@ -63,6 +63,8 @@ pub(super) struct MembershipContext {
     /// True if new certificates are issued for the new member.
     pub(super) issues: bool,
     pub(super) verified: std::sync::OnceLock<String>,
+    /// Why the unhealthy old member could not be stopped on its machine.
+    pub(super) retire_failure: std::sync::OnceLock<OperationError>,
 }
 
 impl MembershipContext {

@@ -62,6 +62,7 @@ impl PlannedMember {
             template_member: self.survey.template_member,
             set,
             verified: std::sync::OnceLock::new(),
+            retire_failure: std::sync::OnceLock::new(),
         }));
         Ok(change)
     }

@@ -3,7 +3,7 @@
 
 use super::member_settings::{host_pairs, rewrite_file};
 use super::membership_context::MembershipContext;
-use crate::supervise;
+use crate::{remove_data, supervise};
 use indexmap::IndexMap;
 use jiff::Timestamp;
 use kopsrun_cluster::{EtcdMember, RemoteHost};
@@ -21,6 +21,11 @@ const STEP_FILE: &str = "replace-node.yml";
 const PAUSE: Duration = Duration::from_millis(300);
 /// The time limit for etcd to stop. A kubelet needs some time to stop a pod.
 const STOP_LIMIT: Duration = Duration::from_secs(120);
+
+/// Returns the suffix of a data directory that is moved aside. `word` says why.
+fn format_suffix(word: &str, now: Timestamp) -> Json {
+    json!(format!("{word}-{}", now.strftime("%Y%m%d-%H%M%S")))
+}
 
 impl MembershipContext {
     fn parts(&self) -> StepFileRun<'_> {
@@ -63,6 +68,11 @@ impl MembershipContext {
     /// Stops whatever member the host has, waits until its process is gone, and moves the data aside.
     pub(super) async fn stop_old_etcd(&self, remote: &RemoteHost) -> Result<(), OperationError> {
         let mut all = self.vars(&[]).await?;
+        if remote.name != self.target.host {
+            let suffix = format_suffix(remove_data::REMOVED, Timestamp::now());
+            all.extend(vars([("etcd_aside_suffix", suffix)]));
+        }
+
         // The host's unit and container may have other names than the template member's.
         let own = read_instances(remote).await?.member.map(EtcdService::new);
         let names = own
@@ -156,9 +166,11 @@ impl MembershipContext {
             Some((_, text)) if service.pod => text.as_str(),
             _ => "",
         };
-        let stamp = now.strftime("%Y%m%d-%H%M%S");
         let known = [
-            ("etcd_aside_suffix", json!(format!("replaced-{stamp}"))),
+            (
+                "etcd_aside_suffix",
+                format_suffix(remove_data::REPLACED, now),
+            ),
             ("etcd_program", json!(service.binary().unwrap_or_default())),
             ("etcd_manifest", json!(manifest)),
         ];

@@ -5,9 +5,9 @@ use super::losses::NodeLosses;
 use super::{REMOVE, RemoveContext, RemoveFindings, RemoveOptions, steps};
 use crate::fence::HostFence;
 use crate::membership::remove_member;
-use crate::remove_keys;
 use crate::route::balancers::UpdateBalancers;
 use crate::update_apiservers::UpdateApiServers;
+use crate::{remove_data, remove_keys};
 use kopsrun_cluster::kube::NodeCordon;
 use kopsrun_facts::concurrent_maintenance;
 use kopsrun_facts::data_copies::ApplicationData;
@@ -211,9 +211,18 @@ impl RemoveFindings {
         .ends_with(step(leaves_machine, steps::reset::step(node)))
         .ends_with(self.update_api_servers().map(UpdateApiServers::step))
         .followed_by(self.routes.update_keepalived())
+        .followed_by(self.plan_data_removal())
         // A replacement may still need the keys, and deletes them at its own end.
         .ends_with((leaves_machine && !self.options.replaced).then(|| remove_keys::step(cx, host)))
         .followed_by(hook(HookMoment::After))
+    }
+
+    fn plan_data_removal(&self) -> PlanPart {
+        if self.has_machine() && self.facts.leaves_etcd(&self.options) {
+            remove_data::plan_part(&self.context.cx, &self.context.host)
+        } else {
+            PlanPart::default()
+        }
     }
 
     fn update_balancers(&self) -> Option<UpdateBalancers> {

@@ -31,7 +31,9 @@ const LEAVE: &[MembershipStep] = &[remove_member::STEP];
 
 pub(super) fn in_order(order: MembershipOrder) -> Vec<MembershipStep> {
     match order {
-        MembershipOrder::RemoveFirst => [PREPARE, LEAVE, JOIN, &[verify::STEP]],
+        MembershipOrder::RemoveFirst => {
+            [PREPARE, LEAVE, JOIN, &[retire::AFTER_FAILURE, verify::STEP]]
+        }
         MembershipOrder::LearnerFirst => [PREPARE, JOIN, LEAVE, &[retire::STEP, verify::STEP]],
         MembershipOrder::InPlace => [LEAVE, PREPARE, JOIN, &[verify::STEP]],
     }
