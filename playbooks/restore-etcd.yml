@@ -12,7 +12,7 @@
 #   kopsrun            delete the set's bootstrap tokens, except those that were still there before the restore
 #   kopsrun            if kubespray's control-plane machines are all empty: install them from the set, with the tags prepare, tools and runtime of add-node.yml
 #   tag control-plane  start the Kubernetes control plane again, as static pods or as services
-#   kopsrun            restart the kubelet and kube-proxy on all nodes, and take a new backup
+#   kopsrun            restart the kubelet and kube-proxy on all nodes, encrypt Secrets that came back in plain text, and take a new backup
 # If the restore is rolled back before etcd starts:
 #   tag back           undo aside
 #   tag discard        undo copy

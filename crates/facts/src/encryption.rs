@@ -35,6 +35,7 @@ pub const ROTATION_MARK: &str = "/kopsrun/secrets-rotation";
 pub const SECRETS: &str = "secrets";
 /// The etcd prefix under which the API servers store their objects.
 pub const REGISTRY: &str = "/registry/";
+pub const SECRETS_PREFIX: &str = concat!(REGISTRY, SECRETS, "/");
 const IDENTITY: &str = "identity";
 const KMS: &str = "kms";
 const OWN_NAME: &str = "kopsrun-";
@@ -284,6 +285,8 @@ pub fn find_file(api_server: &ComponentConfig) -> Option<String> {
 /// The encryption of one control-plane node.
 pub struct NodeEncryption {
     pub host: String,
+    /// False for a machine that is empty, or that has left the cluster.
+    pub has_api_server: bool,
     pub api_server: ComponentConfig,
     /// The encryption configuration, or `None` if the API server has none.
     pub file: Option<InstalledKeys>,
@@ -339,6 +342,9 @@ impl NodeEncryption {
         let machine = read_machine(remote).await?;
         let state = machine.component(ComponentKind::ApiServer);
         let api_server = state.map(|one| one.config.clone()).unwrap_or_default();
+        let mut others = machine.unsupervised.iter();
+        let is_unsupervised =
+            others.any(|process| process.program == ComponentKind::ApiServer.program());
 
         let mut file = None;
         let mut retired = None;
@@ -363,6 +369,7 @@ impl NodeEncryption {
 
         Ok(Self {
             host: remote.name.clone(),
+            has_api_server: state.is_some() || is_unsupervised,
             api_server,
             file,
             retired,

@@ -71,6 +71,8 @@ pub enum FindingCheck {
     Route,
     Runs,
     Schedule,
+    /// The encryption of Secrets in etcd.
+    Secrets,
     Services,
     Ssh,
     Upgrade,
@@ -106,6 +108,7 @@ impl FindingCheck {
             Self::Route => "route",
             Self::Runs => "runs",
             Self::Schedule => "schedule",
+            Self::Secrets => "secrets",
             Self::Services => "services",
             Self::Ssh => "ssh",
             Self::Upgrade => "upgrade",

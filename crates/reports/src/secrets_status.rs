@@ -31,6 +31,8 @@ pub struct ApiServerKeys {
 pub struct SecretsStatus {
     pub stored: Vec<StoredValues>,
     pub api_servers: Vec<ApiServerKeys>,
+    /// The control-plane hosts that are empty, or have left the cluster.
+    pub hosts_without_api_server: Vec<String>,
     /// Problems, each with its remedy. Empty if all Secrets are encrypted with the one key with
     /// which all API servers write.
     pub problems: Vec<String>,
@@ -48,13 +50,18 @@ pub async fn read_status(site: &ClusterSite) -> Result<SecretsStatus, OperationE
 fn build_status(site: &ClusterSite, state: &ClusterState) -> PlanResult<SecretsStatus> {
     let hosts = groups::control_plane_hosts(site);
     // The scan of all values is slow, so it begins only when all nodes have been read.
-    let nodes = state.encryption_of(&hosts)?;
+    let all = state.encryption_of(&hosts)?.into_iter();
+    let (nodes, empty): (Vec<_>, Vec<_>) = all.partition(|node| node.has_api_server);
+    if nodes.is_empty() {
+        return Err(OperationError::new("no control-plane host has an API server").into());
+    }
     let counts = state.stored_values(REGISTRY)?;
     let is_unfinished = state.is_rotation_unfinished(&nodes)?;
 
     let mut found = SecretsStatus {
         stored: select_values(counts, &nodes),
         api_servers: nodes.iter().copied().map(list_keys).collect(),
+        hosts_without_api_server: empty.iter().map(|node| node.host.clone()).collect(),
         problems: Vec::new(),
     };
     let disagreement = encryption_faults::check_nodes(&nodes).err();
@@ -147,5 +154,63 @@ impl SecretsStatus {
             );
         }
         problems
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use kopsrun_backup::find_certificates::HostFile;
+    use kopsrun_facts::encryption::{EncryptionFile, EncryptionKey, InstalledKeys};
+    use kopsrun_safe_types::secret::Secret;
+    use kopsrun_state::PlantedState;
+    use kopsrun_step_engine::test_cluster::TestCluster;
+
+    pub(crate) const INVENTORY: &str = "[kube_control_plane]\nnode1\nnode2\n";
+
+    /// Plants a cluster in which node1 encrypts and node2 is empty. etcd has four Secrets under
+    /// `prefix`.
+    pub(crate) fn plant_secrets(state: &mut PlantedState, prefix: &str, is_plain: bool) {
+        let key = EncryptionKey::generate(1);
+        let count = ValueCount {
+            resource: SECRETS.to_owned(),
+            key: (!is_plain).then(|| key.id()),
+            values: 4,
+        };
+        state.plant(&["stored_values", prefix], vec![count]);
+        state.plant(&["has_key_rotation_mark"], false);
+
+        let file = InstalledKeys {
+            path: "/keys".to_owned(),
+            found: HostFile {
+                mode: 0o600,
+                owner: "root".to_owned(),
+                group: "root".to_owned(),
+                bytes: Secret::new(Vec::new()),
+            },
+            content: EncryptionFile::for_secrets(vec![key, EncryptionKey::identity()]),
+        };
+        for (host, file) in [("node1", Some(file)), ("node2", None)] {
+            let node = NodeEncryption {
+                host: host.to_owned(),
+                has_api_server: file.is_some(),
+                api_server: Default::default(),
+                file,
+                retired: None,
+                is_loaded: true,
+            };
+            state.plant(&["hosts", host, "encryption"], node);
+        }
+    }
+
+    #[test]
+    fn an_empty_host_is_no_api_server_without_keys() {
+        let cluster = TestCluster::with_inventory(INVENTORY);
+        let mut state = PlantedState::new(&cluster.cx);
+        plant_secrets(&mut state, REGISTRY, false);
+
+        let status = state.result(|state| build_status(&cluster.cx.site, state));
+        assert_eq!(status.problems, [""; 0]);
+        assert_eq!(status.hosts_without_api_server, ["node2"]);
     }
 }

@@ -1,7 +1,7 @@
 //! The facts about the encryption of Secrets.
 
 use super::{ClusterHost, ClusterState, PlanResult, collect_all};
-use kopsrun_facts::encryption::{self, NodeEncryption, REGISTRY, SECRETS, ValueCount};
+use kopsrun_facts::encryption::{self, NodeEncryption, SECRETS_PREFIX, ValueCount};
 use kopsrun_facts::encryption_faults;
 
 impl ClusterState {
@@ -42,7 +42,7 @@ impl ClusterState {
             return Ok(Some("the rotation of the Secrets' key is not finished"));
         }
 
-        let secrets = self.stored_values(&format!("{REGISTRY}{SECRETS}/"))?;
+        let secrets = self.stored_values(SECRETS_PREFIX)?;
         let has_plain = secrets.iter().any(|count| count.key.is_none());
         Ok(has_plain.then_some("etcd has Secrets in plain text"))
     }

@@ -67,6 +67,9 @@ fn draw(status: &SecretsStatus) -> ReportText {
         report.gap();
     }
 
+    for host in &status.hosts_without_api_server {
+        report.line(LineTone::Warning, &format!("{host} has no API server"));
+    }
     for problem in &status.problems {
         report.line(LineTone::Warning, problem);
     }

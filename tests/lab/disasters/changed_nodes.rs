@@ -2,6 +2,9 @@
 
 use super::{SmallCluster, describe_container, proven_set};
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
+use crate::machines::TestLab;
+use crate::settings::APPLY;
+use crate::settings::encryption::{MARKER, ROTATE, WEBHOOK};
 use std::fs;
 
 /// The new machine is in no group. The first run is killed when the old etcd member has left.
@@ -41,7 +44,42 @@ fn the_living_control_plane_node_moves_to_another_machine() {
         .says(5, &["only control-plane node", "kopsrun recover"]);
 }
 
-/// The set has the cluster lock, as one that an operation takes does. This lock has no lease, so only the restore can end it.
+/// Creates a Secret. Returns a set in which a dead webhook keeps it from being written.
+fn take_guarded_set(lab: &TestLab) -> String {
+    let literal = format!("--from-literal=a={MARKER}");
+    lab.patiently(&["kubectl", "create", "secret", "generic", "pin", &literal]);
+    lab.patiently(&["kubectl", "label", "secret/pin", "guarded=true"]);
+    let file = lab.write("webhook.yml", WEBHOOK);
+    let file = file.to_str().expect("a path");
+    lab.patiently(&["kubectl", "apply", "--validate=false", "-f", file]);
+    let set = proven_set(lab);
+    delete_webhook(lab);
+    set
+}
+
+fn delete_webhook(lab: &TestLab) {
+    lab.patiently(&["kubectl", "delete", "validatingwebhookconfiguration/dead"]);
+}
+
+fn has_plain_secret(lab: &TestLab) -> bool {
+    let search = format!("grep -rl {MARKER} /var/lib/etcd/member; :");
+    !lab.sh("node1", &search).is_empty()
+}
+
+fn plain_secrets_are_named_with_a_way_out(lab: &TestLab, set: &str) {
+    let ran = lab.kopsrun(&["restore", "etcd", set, "--rollback", "--yes"]);
+    eprintln!("{ran}");
+    ran.says(0, &["dead.example.org", "PLAIN TEXT", "secrets rotate"]);
+    assert!(has_plain_secret(lab));
+    let doctor = lab.kopsrun(&["doctor"]);
+    assert!(doctor.text().contains("Secrets in plain text"), "{doctor}");
+
+    delete_webhook(lab);
+    lab.succeed(&ROTATE);
+    assert!(!has_plain_secret(lab));
+}
+
+/// The sets are from before the encryption of Secrets. One has the cluster lock, as one that an operation takes does. This lock has no lease, so only the restore can end it.
 #[test]
 #[ignore = "make test-full"]
 fn a_rollback_keeps_the_newest_nodes_and_leaves_no_lock() {
@@ -50,6 +88,8 @@ fn a_rollback_keeps_the_newest_nodes_and_leaves_no_lock() {
     let lab = &cluster.lab;
     lab.sh("node4", "systemctl stop ask");
     lab.patiently(&["kubectl", "delete", "pod/web", "--ignore-not-found"]);
+
+    let guarded_set = take_guarded_set(lab);
 
     let tokens = ["bootstrap-token-kept00", "bootstrap-token-leaked"];
     let system = "-n=kube-system";
@@ -61,10 +101,15 @@ fn a_rollback_keeps_the_newest_nodes_and_leaves_no_lock() {
     let set = proven_set(lab);
     lab.etcdctl("node1", &["del", "/kopsrun/lock"]);
     lab.patiently(&["kubectl", "delete", "secret", tokens[1], system]);
+    let variables = "kube_encrypt_secret_data: true";
+    lab.write("group_vars/k8s_cluster/encryption.yml", variables);
+    lab.succeed(&APPLY);
 
     // The removed worker is still in the inventory during the restore.
     let both = ["node1", "node2"];
     lab.declare(&both, &["node4"]);
+    lab.kopsrun(&["secrets", "status"])
+        .says(0, &["node2 has no API server"]);
     lab.succeed(&["add-node", "node2", "--yes"]);
     lab.succeed(&["remove-node", "node4", "--yes"]);
     let config = ["-n=kube-system", "configmap/kubelet-config"];
@@ -75,7 +120,8 @@ fn a_rollback_keeps_the_newest_nodes_and_leaves_no_lock() {
     lab.kill_after(&rollback, "node-marks");
     let ran = lab.kopsrun(&rollback);
     eprintln!("{ran}");
-    ran.says(0, &["2 members with the same"]);
+    ran.says(0, &["2 members with the same", "are encrypted again"]);
+    assert!(!has_plain_secret(lab));
 
     let field = "-o=jsonpath={.data.newer}";
     let newer = lab.patiently(&["kubectl", "get", config[0], config[1], field]);
@@ -101,4 +147,5 @@ fn a_rollback_keeps_the_newest_nodes_and_leaves_no_lock() {
     assert!(!status.text().contains("locked"), "{status}");
     // This asks `doctor` too.
     ClusterCheck::of(lab, &both, &both).assert_healthy("a rollback");
+    plain_secrets_are_named_with_a_way_out(lab, &guarded_set);
 }

@@ -9,13 +9,13 @@ use serde_json::{Value, json};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-const MARKER: &str = "nobody-may-read-this";
-const ROTATE: [&str; 4] = ["secrets", "rotate", "--yes", "--soak=1s"];
+pub const MARKER: &str = "nobody-may-read-this";
+pub const ROTATE: [&str; 4] = ["secrets", "rotate", "--yes", "--soak=1s"];
 /// As the refusal to restore a healthy etcd advises.
 const STOP_ETCD: &str =
     "cd /etc/kubernetes; mkdir -p kopsrun-restore; mv manifests/etcd.yaml kopsrun-restore/
 for _ in $(seq 120); do grep -qsx etcd /proc/[0-9]*/comm || exit 0; sleep 0.5; done; exit 1";
-const WEBHOOK: &str = "
+pub const WEBHOOK: &str = "
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration
 metadata: {name: dead}

@@ -2,7 +2,7 @@
 #![allow(clippy::print_stdout, reason = "plans and times are worth reading")]
 
 mod bad_changes;
-mod encryption;
+pub mod encryption;
 mod kubespray;
 mod nodes;
 

@@ -45,6 +45,8 @@ use steps::RebuildContext;
 /// The name of this command in run records.
 pub const COMMAND: &str = "rebuild";
 
+const PLAIN_SECRETS: &str = "the set is from before the encryption, so Secrets come back in PLAIN TEXT, although the inventory wants them encrypted";
+
 /// Options of `rebuild`. They are stored in the run record for `resume`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -187,6 +189,12 @@ impl Operation for RebuildOptions {
         Ok(OperationPlan::new(
             format!("Rebuild the {what} from {}", self.set),
             PlanPart::from_notes(facts.notes.clone())
+                .with_notes(
+                    facts
+                        .context
+                        .lacks_encryption()
+                        .then(|| PLAIN_SECRETS.to_owned()),
+                )
                 .followed_by(creation)
                 .with_time(10),
         ))
@@ -211,6 +219,12 @@ impl Operation for RebuildOptions {
             rebuild.workloads.get().map_or("", String::as_str)
         ))
         .hints(advise_on_workers(rebuild, &facts.left_out))
+        .hints(rebuild.lacks_encryption().then(|| {
+            suggest_command(
+                "Secrets are in PLAIN TEXT; to encrypt them",
+                "kopsrun apply",
+            )
+        }))
         .hint(if rebuild.keeps_etcd() {
             "if the lost machines had volumes, restore them from their own backups"
         } else {

@@ -135,6 +135,7 @@ impl Operation for RestoreEtcdOptions {
         }
 
         let done = OperationReport::done(summary)
+            .hints(facts.context.keys.failure.get().cloned())
             .hints(shortages)
             .hints(joins)
             .hints(self.overrides.fenced.iter().map(|host| kopsrun_steps::remove::advise_wiping(host)))
@@ -273,6 +274,9 @@ mod tests {
             directory: site.backups.clone(),
         };
 
+        let mut keys = steps::keys::RestoredEncryption::default();
+        keys.has_plain_secrets = true;
+
         let context = restore_context::RestoreContext {
             is_rollback: false,
             cx: cluster.cx.clone(),
@@ -282,7 +286,7 @@ mod tests {
             hosts: Vec::new(),
             moved_host: None,
             control_plane_hosts: Vec::new(),
-            keys: Vec::new(),
+            keys,
             lost_nodes: Vec::new(),
             marked_hosts: Vec::new(),
             intent: facts::RestoreIntent {

@@ -42,7 +42,7 @@ pub(super) struct RestoreContext {
     pub(super) moved_host: Option<String>,
     /// The control-plane nodes that run no etcd member.
     pub(super) control_plane_hosts: Vec<String>,
-    pub(super) keys: Vec<super::steps::keys::KeyAddition>,
+    pub(super) keys: super::steps::keys::RestoredEncryption,
     /// The empty machines that get their control plane back from the set.
     pub(super) lost_nodes: Vec<LostNode>,
     /// The hosts of `lost_nodes`, and those that an earlier run has installed and left marked.

@@ -128,6 +128,12 @@ fn check_server(
 /// kopsrun doesn't have the node's keys, or can't find all values that are encrypted with them.
 fn require_keys(node: &NodeEncryption) -> Result<&InstalledKeys, OperationError> {
     let host = &node.host;
+    if !node.has_api_server {
+        let purpose = "take it out of the inventory, or join it first";
+        return Err(OperationError::new(format!("{host} has no API server"))
+            .hint(suggest_command(purpose, "kopsrun add-node").value(host)));
+    }
+
     let file = node.file.as_ref().ok_or_else(|| {
         OperationError::new(format!(
             "the API server on {host} has no encryption configuration"
@@ -215,6 +221,7 @@ mod tests {
             .map(|flag| (flag.0.to_owned(), flag.1.to_owned()));
         let node = NodeEncryption {
             host: "node1".to_owned(),
+            has_api_server: true,
             api_server: ComponentConfig {
                 flags: flags.collect(),
                 ..ComponentConfig::default()

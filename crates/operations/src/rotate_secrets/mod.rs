@@ -7,6 +7,8 @@ mod decide;
 mod phases;
 mod rewrite;
 
+pub(crate) use rewrite::rewrite_objects;
+
 use crate::Operation;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_facts::configuration::update::{ComponentUpdate, FileUpdate};

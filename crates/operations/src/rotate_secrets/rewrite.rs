@@ -12,7 +12,7 @@ use kopsrun_facts::encryption::REGISTRY;
 use kopsrun_journal::EventSink;
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::wording::count_of;
-use kopsrun_step_engine::{OperationError, SharedStep, StepCheck};
+use kopsrun_step_engine::{OperationError, RunContext, SharedStep, StepCheck};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,11 +78,22 @@ fn find_path(served: &[ServedResource], key: &str) -> Option<String> {
     Some(format!("{}/{name}", resource.path(namespace)))
 }
 
-/// Sends an empty patch for each stale object. The API server then writes the object only if it is
-/// stale, and does so even if the object is immutable.
 async fn run(rotation: &KeyRotation) -> Result<(), OperationError> {
-    let stale = list_stale(rotation).await?;
-    let kube = rotation.cx.kube().await?;
+    let failures = rewrite_objects(&rotation.cx, &list_stale(rotation).await?).await?;
+    if failures.is_empty() {
+        return Ok(());
+    }
+    let message = "some objects can't be written again, so the old keys stay".to_owned();
+    Err(OperationError::new(message).hints(failures))
+}
+
+/// Sends an empty patch for the object under each of the `stale` etcd keys, and returns the failures.
+/// The API server then writes the object only if it is stale, and does so even if it is immutable.
+pub(crate) async fn rewrite_objects(
+    cx: &RunContext,
+    stale: &[String],
+) -> Result<Vec<String>, OperationError> {
+    let kube = cx.kube().await?;
     let served = &list_resources(kube).await?;
 
     let writes = stale.iter().map(async |key| {
@@ -107,20 +118,13 @@ async fn run(rotation: &KeyRotation) -> Result<(), OperationError> {
     while let Some((done, result)) = results.next().await
         && failures.len() < MAX_FAILURES
     {
-        rotation.cx.check_cancelled()?;
+        cx.check_cancelled()?;
         failures.extend(result.err());
         if done % 100 == 0 {
-            rotation
-                .cx
-                .progress(format!("{done} of {}", count_of(stale.len(), "object")));
+            cx.progress(format!("{done} of {}", count_of(stale.len(), "object")));
         }
     }
-
-    if failures.is_empty() {
-        return Ok(());
-    }
-    let message = "some objects can't be written again, so the old keys stay".to_owned();
-    Err(OperationError::new(message).hints(failures))
+    Ok(failures)
 }
 
 #[cfg(test)]

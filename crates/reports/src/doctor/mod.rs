@@ -7,6 +7,7 @@
 mod authorities;
 mod cluster;
 mod components;
+mod encryption;
 mod etcd;
 mod fence;
 mod forecast;
@@ -145,6 +146,7 @@ fn list_findings(site: &ClusterSite, state: &ClusterState) -> PlanResult<Vec<Doc
             checkup.check_applications(),
             checkup.check_etcd_servers(),
             checkup.check_events_lists(),
+            checkup.check_encryption(),
         ]);
     } else {
         checks.push(checkup.check_fence_devices(&[]));

@@ -23,7 +23,7 @@ pub(super) use kopsrun_cluster::machine::layout::ETCD_DATA;
 use kopsrun_facts::etcd::status;
 use kopsrun_facts::node::{self, api};
 use kopsrun_facts::spec::ClusterSpec;
-use kopsrun_facts::urls;
+use kopsrun_facts::{encryption, urls};
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::{OperationError, PlanPart, RunContext, pause};
 use kopsrun_steps::restored_pods::PodComparison;
@@ -101,6 +101,12 @@ impl RebuildContext {
     /// Returns true if etcd is external, so that no data comes from the set.
     pub(super) fn keeps_etcd(&self) -> bool {
         self.contents.cluster.has_external_etcd()
+    }
+
+    /// Returns true if the inventory wants encrypted Secrets, and the set's API server had no keys.
+    pub(super) fn lacks_encryption(&self) -> bool {
+        let command = &self.contents.cluster.command;
+        self.spec.encrypts_secrets == Some(true) && command.flag(encryption::FLAG).is_none()
     }
 
     /// Returns the names of the nodes whose objects stay as they are. In the data of an external

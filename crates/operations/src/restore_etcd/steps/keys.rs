@@ -6,17 +6,34 @@ use kopsrun_backup::BackupSet;
 use kopsrun_facts::encryption::{EncryptionFile, EncryptionKey, SECRETS, describe_key};
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
-use kopsrun_step_engine::hint::{suggest_command, suggest_options};
+use kopsrun_step_engine::hint::{OperatorHint, suggest_command, suggest_options};
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::{OperationError, StepCheck, groups};
+use std::sync::OnceLock;
 
 /// The encryption configuration of one node, with the keys that it lacks.
-pub(in crate::restore_etcd) struct KeyAddition {
+struct KeyAddition {
     host: String,
     path: String,
     /// The mode, owner and group of the file.
     rights: [String; 3],
     content: EncryptionFile,
+}
+
+/// The differences between the encryption of the snapshot and that of the API servers.
+#[derive(Default)]
+pub(in crate::restore_etcd) struct RestoredEncryption {
+    additions: Vec<KeyAddition>,
+    /// True if the API servers encrypt Secrets, and the snapshot has some in plain text.
+    pub(in crate::restore_etcd) has_plain_secrets: bool,
+    /// The hint for the last lines, set if those Secrets could not be encrypted.
+    pub(in crate::restore_etcd) failure: OnceLock<OperatorHint>,
+}
+
+impl RestoredEncryption {
+    pub(super) fn lacks_keys(&self) -> bool {
+        !self.additions.is_empty()
+    }
 }
 
 /// Returns the encryption configurations that need more keys, and notes for the plan. A node that
@@ -28,7 +45,7 @@ pub(in crate::restore_etcd) fn find_additions(
     hosts: &[String],
     accepts_loss: bool,
     state: &ClusterState,
-) -> PlanResult<(Vec<KeyAddition>, Vec<String>)> {
+) -> PlanResult<(RestoredEncryption, Vec<String>)> {
     let control_plane_hosts = groups::control_plane_hosts(site);
     let hosts = hosts.iter();
     let hosts = hosts.filter(|host| control_plane_hosts.contains(host));
@@ -50,12 +67,12 @@ pub(in crate::restore_etcd) fn find_additions(
         }
     }
     if nodes.is_empty() {
-        return Ok((Vec::new(), notes));
+        return Ok((RestoredEncryption::default(), notes));
     }
 
     let archived_file = state.archived_encryption(set).attempt();
     let Ok(used) = state.snapshot_keys(set).attempt()? else {
-        return Ok((Vec::new(), notes));
+        return Ok((RestoredEncryption::default(), notes));
     };
     let archived_file = archived_file?;
     let has_read_all = notes.is_empty() && archived_file.is_ok();
@@ -93,8 +110,13 @@ pub(in crate::restore_etcd) fn find_additions(
         .snapshot
         .as_ref()
         .and_then(|snapshot| snapshot.summary.resources.get(SECRETS));
-    if secrets.is_some_and(|count| *count > used.values().sum()) {
+    let is_plain = secrets.is_some_and(|count| *count > used.values().sum());
+    if is_plain {
         needed.push(EncryptionKey::identity());
+    }
+    let has_plain_secrets = is_plain && nodes.iter().any(|node| node.encrypts_secrets());
+    if has_plain_secrets {
+        notes.push("the set has Secrets in plain text, so they are encrypted again; etcd is then compacted and defragmented".to_owned());
     }
 
     let mut additions = Vec::new();
@@ -113,7 +135,12 @@ pub(in crate::restore_etcd) fn find_additions(
     if !additions.is_empty() {
         notes.push("the API servers get the older encryption keys of this set; to remove them afterwards: kopsrun secrets rotate".to_owned());
     }
-    Ok((additions, notes))
+    let encryption = RestoredEncryption {
+        additions,
+        has_plain_secrets,
+        failure: OnceLock::new(),
+    };
+    Ok((encryption, notes))
 }
 
 fn refuse_lost_key(loss: String) -> OperationError {
@@ -133,7 +160,7 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 
 async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
     let mut differs = false;
-    for addition in &restore.keys {
+    for addition in &restore.keys.additions {
         let remote = restore.cx.site.host(&addition.host).await?;
         let content = addition.content.to_bytes();
         let rights = addition.rights.each_ref().map(String::as_str);
@@ -145,7 +172,7 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
 }
 
 async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
-    for addition in &restore.keys {
+    for addition in &restore.keys.additions {
         let remote = restore.cx.site.host(&addition.host).await?;
         let content = addition.content.to_bytes();
         let rights = addition.rights.each_ref().map(String::as_str);

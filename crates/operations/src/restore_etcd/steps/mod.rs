@@ -6,6 +6,7 @@ mod backup;
 mod config_maps;
 mod control_plane;
 mod copy;
+mod encrypt;
 pub(super) mod health;
 pub(super) mod keys;
 mod kubelets;
@@ -50,13 +51,11 @@ pub(super) fn steps(restore: &Arc<RestoreContext>) -> Vec<SharedStep> {
         kubelets::step(),
         authorities::step(),
         pods::step(),
-        backup::step(),
-        health::step(),
     ];
 
     let mut all = Vec::new();
     if !restore.running {
-        if !restore.keys.is_empty() {
+        if restore.keys.lacks_keys() {
             all.push(keys::step());
         }
         if restore.is_rollback {
@@ -80,6 +79,10 @@ pub(super) fn steps(restore: &Arc<RestoreContext>) -> Vec<SharedStep> {
         });
         all.push(reinstall::step().bind_context(&install));
     }
-    all.extend(cluster.map(|step| step.bind_context(restore)));
+    // Admission webhooks need their pods, and the new backup set must have no plain text.
+    let encrypt = restore.keys.has_plain_secrets.then(encrypt::step);
+    let last = cluster.into_iter().chain(encrypt);
+    let last = last.chain([backup::step(), health::step()]);
+    all.extend(last.map(|step| step.bind_context(restore)));
     all
 }
