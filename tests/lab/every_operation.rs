@@ -176,6 +176,10 @@ fn empty_machines_become_a_cluster_that_is_rebuilt_after_a_fire() {
             "kopsrun restore objects --deleted secret/card -i inventory.yml --yes",
         );
     lab.sh("node1", "kubeadm token create abcdef.0123456789abcdef");
+    for node in nodes {
+        let patch = r#"{"metadata":{"labels":{"rack":"a"}},"spec":{"providerID":"lab://lost"}}"#;
+        kubectl(&format!("patch node {node} -p {patch}"));
+    }
     let authority = lab.sh("node1", "cat /etc/kubernetes/pki/ca.crt");
     // Root on the worker makes it look like a control plane with other keys.
     lab.sh("node2", LOOK_LIKE_A_CONTROL_PLANE);
@@ -204,6 +208,8 @@ fn empty_machines_become_a_cluster_that_is_rebuilt_after_a_fire() {
     run(&lab, &format!("rebuild {set} --yes {keys}")).says(0, &["the cluster is back"]).is_shown_in("rebuild.md", "kopsrun rebuild SET -i inventory.yml --accept-new-host-key node1 --accept-new-host-key node2 --yes");
     let pin = kubectl("get secret card -o go-template={{.data.pin|base64decode}}");
     assert_eq!(pin, "before-the-fire");
+    let marks = kubectl("get nodes -o jsonpath={..labels.rack}{..spec.providerID}");
+    assert_eq!(marks, "a a");
     let secrets = kubectl("get secrets -n kube-system -o name");
     assert!(!secrets.contains("bootstrap-token-abcdef"), "{secrets}");
     assert_eq!(

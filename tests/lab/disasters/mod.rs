@@ -285,11 +285,29 @@ fn the_only_control_plane_machine_is_lost() {
     cluster.assert_recovered("node1", &empty_since);
 }
 
+/// Flags that were added to the manifests by hand.
+const EDITS: [(&str, &str); 3] = [
+    ("etcd", "--quota-backend-bytes=8589934592"),
+    (
+        "kube-controller-manager",
+        "--terminated-pod-gc-threshold=99",
+    ),
+    ("kube-scheduler", "--profiling=false"),
+];
+
 /// `replace-node` begins the rebuild, and is killed when etcd has quorum. `recover` finishes it.
 #[test]
 #[ignore = "make test-full"]
 fn the_only_control_plane_machine_comes_back_at_a_new_address() {
-    let mut cluster = SmallCluster::start("newaddress", "10.99.0.12");
+    let mut cluster = SmallCluster::start_changed("newaddress", "10.99.0.12", |lab| {
+        for (program, flag) in EDITS {
+            let edit = format!(
+                "sed -i 's/^    - {program}$/&\\n    - {flag}/' /etc/kubernetes/manifests/{program}.yaml
+                timeout 120 sh -c 'until pgrep -f \"^[^ ]*{program} {flag}\"; do sleep 1; done'"
+            );
+            lab.sh("node1", &edit);
+        }
+    });
     cluster.lab.more_empty(&["node2"]);
     let lab = &cluster.lab;
     lab.declare(&["node2"], &["node4"]);
@@ -301,6 +319,10 @@ fn the_only_control_plane_machine_comes_back_at_a_new_address() {
     eprintln!("{ran}");
     ran.says(0, &["was interrupted", "nothing is left to recover"]);
     cluster.assert_recovered("node2", &empty_since);
+    for (program, flag) in EDITS {
+        let manifest = format!("/etc/kubernetes/manifests/{program}.yaml");
+        lab.sh("node2", &format!("grep -e {flag} {manifest}"));
+    }
 }
 
 /// The kubelet starts etcd again, and the API server fills it. `recover` is killed while the empty

@@ -102,12 +102,17 @@ const ADMISSION: [&str; 9] = [
     "topologyManagerScope",
 ];
 
+/// Returns true if this flag of etcd sets a member's identity, addresses or paths.
+pub fn is_etcd_identity(flag: &str) -> bool {
+    ETCD_IDENTITY.iter().any(|part| flag.contains(part))
+}
+
 /// Returns why a setting of a document can't change, or `None` if it can.
 pub fn refuse_setting(kind: DocumentKind, setting: &SettingDifference) -> Option<&'static str> {
     let name = setting.name();
     if let Some(flag) = name.strip_prefix("etcd.local.extraArgs.") {
-        let is_identity = ETCD_IDENTITY.iter().any(|part| flag.contains(part));
-        return is_identity.then_some("it belongs to each etcd member, and is no tunable");
+        return is_etcd_identity(flag)
+            .then_some("it belongs to each etcd member, and is no tunable");
     }
 
     let fixed = FIXED_SETTINGS

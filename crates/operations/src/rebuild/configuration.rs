@@ -1,10 +1,12 @@
 //! Builds kubeadm's configuration for the new machines: that of the old cluster, without the
 //! settings that belonged to its machines.
 
+use super::manifest_edits::{SECTIONS, adopt_manifests, is_own_flag};
 use constcat::concat;
 use kopsrun_backup::ComponentConfig;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::PORT;
+use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_cluster::machine::layout::KUBEADM_PKI;
 use kopsrun_facts::api_route::declared_endpoint::{ServerAddress, parse_endpoint};
 use kopsrun_facts::settings::items;
@@ -14,26 +16,7 @@ use kopsrun_step_engine::variables;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 
-/// The API server's flags that kubeadm writes, and writes again for the new machines.
-const KUBEADM_FLAGS: &str = "advertise-address allow-privileged client-ca-file enable-bootstrap-token-auth etcd-cafile etcd-certfile \
-    etcd-keyfile etcd-servers kubelet-client-certificate kubelet-client-key kubelet-preferred-address-types proxy-client-cert-file \
-    proxy-client-key-file requestheader-allowed-names requestheader-client-ca-file requestheader-extra-headers-prefix \
-    requestheader-group-headers requestheader-username-headers secure-port service-cluster-ip-range tls-cert-file tls-private-key-file";
-/// Flags that kubeadm writes too, with its values. They are kept if somebody changed or repeated
-/// them.
-const KUBEADM_VALUES: [(&str, &str); 4] = [
-    ("authorization-mode", "Node,RBAC"),
-    ("enable-admission-plugins", "NodeRestriction"),
-    ("service-account-key-file", concat!(KUBEADM_PKI, "/sa.pub")),
-    (
-        "service-account-signing-key-file",
-        concat!(KUBEADM_PKI, "/sa.key"),
-    ),
-];
-const KUBEADM_VOLUMES: &str = "ca-certs k8s-certs etc-pki etc-pki-ca-trust etc-pki-tls-certs etc-ca-certificates \
-    usr-share-ca-certificates usr-local-share-ca-certificates";
-
-/// The manifest of a control-plane component.
+/// The manifest of a control-plane component, or `null` if the set has none.
 pub(super) struct StaticPod(pub(super) Json);
 
 impl StaticPod {
@@ -66,7 +49,11 @@ pub(super) struct RecordedCluster {
     pub(super) proxy: Option<Json>,
     pub(super) command: ComponentConfig,
     pub(super) api_server: StaticPod,
-    pub(super) other_pods: Vec<StaticPod>,
+    pub(super) manager: StaticPod,
+    pub(super) scheduler: StaticPod,
+    pub(super) etcd: StaticPod,
+    /// The paths of the files that the set has of the node with these manifests.
+    pub(super) archived_paths: BTreeSet<String>,
 }
 
 impl RecordedCluster {
@@ -127,36 +114,19 @@ impl RecordedCluster {
         })
     }
 
-    fn flags(&self) -> Vec<(&str, &str)> {
-        let flags = self.command.flags.iter();
-        flags
-            .map(|(name, value)| (name.as_str(), value.as_str()))
-            .collect()
-    }
-
     /// Returns the flags that an operator has given the API server. They are taken from the
     /// manifest, because people edit it and kubeadm's configuration doesn't show those edits.
     pub(super) fn own_flags(&self) -> Vec<(&str, &str)> {
-        let all = self.flags();
-        let domain = self.configuration["networking"]["dnsDomain"].as_str();
-        let issuer = format!(
-            "https://kubernetes.default.svc.{}",
-            domain.unwrap_or("cluster.local")
-        );
-        let is_kubeadms = |flag: &(&str, &str)| {
-            let is_usual =
-                KUBEADM_VALUES.contains(flag) || *flag == ("service-account-issuer", &issuer);
-            is_in(KUBEADM_FLAGS, flag.0)
-                || is_usual && all.iter().filter(|other| other.0 == flag.0).count() == 1
-        };
-        all.iter()
-            .copied()
-            .filter(|flag| !is_kubeadms(flag))
+        let all = &self.command.flags;
+        let own = all
+            .iter()
+            .filter(|flag| is_own_flag(ComponentKind::ApiServer, flag, all, &self.configuration));
+        own.map(|(name, value)| (name.as_str(), value.as_str()))
             .collect()
     }
 }
 
-fn is_in(list: &str, name: &str) -> bool {
+pub(super) fn is_in(list: &str, name: &str) -> bool {
     list.split(' ').any(|word| word == name)
 }
 
@@ -248,7 +218,7 @@ impl RebuildConfiguration {
                 "the API endpoint changes from {before} to {endpoint}; to keep it, set loadbalancer_apiserver in the inventory"
             ));
         }
-        adopt_manifest(&mut cluster, old);
+        notes.extend(adopt_manifests(&mut cluster, old));
         forget_machines(&mut cluster, &old.addresses);
 
         // Old kubeconfigs and add-ons use the old endpoint's name, which kubeadm doesn't list in `certSANs`.
@@ -283,42 +253,9 @@ fn remove_key(mapping: &mut Json, key: &str) {
     }
 }
 
-/// Gives the API server the flags and mounts with which it actually ran.
-fn adopt_manifest(cluster: &mut Json, old: &RecordedCluster) {
-    if !cluster["apiServer"].is_object() {
-        cluster["apiServer"] = json!({});
-    }
-
-    let api_server = &mut cluster["apiServer"];
-    let configured = &api_server["extraArgs"];
-    let mut flags = old.flags();
-    let own = old.own_flags();
-    flags.retain(|flag| {
-        let is_configured = items(configured).any(|one| one["name"] == flag.0);
-        own.contains(flag) || is_configured && flag.0 != "secure-port"
-    });
-    let flags = flags.into_iter();
-    api_server["extraArgs"] = flags
-        .map(|(name, value)| json!({ "name": name, "value": value }))
-        .collect();
-
-    let mut mounts = old.api_server.mounts();
-    mounts.retain(|mount| {
-        !is_in(KUBEADM_VOLUMES, mount["name"].as_str().unwrap_or_default())
-            || items(&api_server["extraVolumes"]).any(|one| one["name"] == mount["name"])
-    });
-    // The backup set lacks directories that hold only output, such as that of the audit log.
-    for mount in &mut mounts {
-        if mount["readOnly"] != true && mount["pathType"] == "Directory" {
-            mount["pathType"] = json!("DirectoryOrCreate");
-        }
-    }
-    api_server["extraVolumes"] = mounts.into();
-}
-
 /// Keeps the inventory's overrides from removing what the data depends on. A list in the inventory
-/// replaces that of the backup set, and could otherwise drop the encryption configuration, for
-/// example.
+/// replaces that of the backup set, and could otherwise drop the encryption configuration or
+/// etcd's quota.
 fn protect_from_overrides(overrides: &mut Json, cluster: &Json) {
     remove_key(overrides, "networking");
     if !cluster["etcd"]["external"].is_null() {
@@ -328,14 +265,16 @@ fn protect_from_overrides(overrides: &mut Json, cluster: &Json) {
         remove_key(etcd, "dataDir");
         remove_directory_flags(etcd);
     }
-    for key in ["extraArgs", "extraVolumes"] {
-        if let Some(Json::Array(list)) = overrides.pointer_mut(&format!("/apiServer/{key}")) {
-            let is_missing = |old: &&Json| !list.iter().any(|one| one["name"] == old["name"]);
-            let missing: Vec<_> = items(&cluster["apiServer"][key])
-                .filter(is_missing)
-                .cloned()
-                .collect();
-            list.extend(missing);
+
+    for section in SECTIONS {
+        for key in ["extraArgs", "extraVolumes"] {
+            let place = format!("{section}/{key}");
+            if let Some(Json::Array(list)) = overrides.pointer_mut(&place) {
+                let is_missing = |old: &&Json| !list.iter().any(|one| one["name"] == old["name"]);
+                let recorded = cluster.pointer(&place).into_iter().flat_map(items);
+                let missing: Vec<_> = recorded.filter(is_missing).cloned().collect();
+                list.extend(missing);
+            }
         }
     }
 }
@@ -349,12 +288,7 @@ fn forget_machines(cluster: &mut Json, addresses: &BTreeSet<String>) {
         !is_in(kept, value["name"].as_str().unwrap_or_default())
             && names_any(&value.to_string(), addresses)
     };
-    for component in [
-        "/apiServer",
-        "/controllerManager",
-        "/scheduler",
-        "/etcd/local",
-    ] {
+    for component in SECTIONS {
         for key in ["extraArgs", "certSANs", "serverCertSANs", "peerCertSANs"] {
             if let Some(Json::Array(list)) = cluster.pointer_mut(&format!("{component}/{key}")) {
                 list.retain(|value| !is_old(value));

@@ -1,5 +1,6 @@
 use super::*;
 use kopsrun_cluster::machine::layout::KUBEADM_PKI;
+use kopsrun_facts::settings::list_extra_flags;
 
 /// Returns a recorded cluster whose API server manifest was edited manually.
 pub(crate) fn recorded_cluster() -> RecordedCluster {
@@ -50,7 +51,10 @@ pub(crate) fn recorded_cluster() -> RecordedCluster {
         kubelet: Some(json!({ "resolvConf": "/run/systemd/resolve/resolv.conf", "maxPods": 200 })),
         proxy: None,
         api_server: StaticPod(api_server),
-        other_pods: Vec::new(),
+        manager: StaticPod(Json::Null),
+        scheduler: StaticPod(Json::Null),
+        etcd: StaticPod(Json::Null),
+        archived_paths: BTreeSet::new(),
     }
 }
 
@@ -122,6 +126,81 @@ fn flags_of_the_inventory_do_not_displace_the_encryption() {
     let values: Vec<_> = items(flags).map(|flag| &flag["value"]).collect();
     assert_eq!(values[..2], ["-", "/enc/keys.yaml"]);
     assert_eq!(values.len(), 4);
+}
+
+/// Returns a pod with this command line, which mounts each of `paths` under its last name.
+fn make_pod(command: &str, paths: &[&str]) -> StaticPod {
+    let name = |path: &str| path.rsplit('/').next().map(str::to_owned);
+    let mount = |path: &&str| json!({ "name": name(path), "mountPath": path });
+    let volume = |path: &&str| json!({ "name": name(path), "hostPath": { "path": path } });
+    StaticPod(json!({ "spec": {
+        "containers": [{
+            "command": command.split_whitespace().collect::<Json>(),
+            "volumeMounts": paths.iter().map(mount).collect::<Json>(),
+        }],
+        "volumes": paths.iter().map(volume).collect::<Json>(),
+    } }))
+}
+
+fn format_flags(section: &Json) -> String {
+    let flags = list_extra_flags(section).into_iter();
+    let flags: Vec<_> = flags
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
+    flags.join(" ")
+}
+
+#[test]
+fn etcd_keeps_its_raised_quota_and_gets_a_new_identity() {
+    let mut old = recorded_cluster();
+    old.etcd = make_pod(
+        "etcd --name=cp1 --initial-cluster-state=existing --force-new-cluster --data-dir=/data/etcd/own \
+         --snapshot-count=10000 --experimental-initial-corrupt-check=true --quota-backend-bytes=8589934592",
+        &[],
+    );
+    old.etcd.0["spec"]["containers"][0]["env"] =
+        json!([{ "name": "ETCD_MAX_REQUEST_BYTES", "value": "9000000" }]);
+    let kept = "quota-backend-bytes=8589934592 max-request-bytes=9000000";
+    let new = configure(&json!({}), &old);
+    assert_eq!(format_flags(&new.cluster["etcd"]["local"]), kept);
+
+    let flags = json!([{ "name": "heartbeat-interval", "value": "400" }]);
+    let overrides = json!({ "etcd": { "local": { "extraArgs": flags } } });
+    let new = configure(&json!({ "kubeadm_cluster_configuration": overrides }), &old);
+    assert_eq!(
+        format_flags(&new.spec.cluster_overrides["etcd"]["local"]),
+        format!("heartbeat-interval=400 {kept}")
+    );
+}
+
+#[test]
+fn the_controllers_keep_the_edits_whose_files_the_set_has() {
+    let mut old = recorded_cluster();
+    old.archived_paths = ["/etc/kubernetes/profiles".to_owned()].into();
+    old.manager = make_pod(
+        "kube-controller-manager --kubeconfig=/kubeconfig --cluster-cidr=10.5.0.0/16 --cluster-name=prod \
+         --bind-address=0.0.0.0 --node-cidr-mask-size=25 --cloud-config=/srv/cloud/conf",
+        &["/kubeconfig", "/srv/cloud"],
+    );
+    old.scheduler = make_pod(
+        "kube-scheduler --leader-elect=true --config=/etc/kubernetes/profiles",
+        &["/etc/kubernetes/profiles"],
+    );
+
+    let new = configure(&json!({}), &old);
+    let manager = &new.cluster["controllerManager"];
+    let flags = "bind-address=0.0.0.0 node-cidr-mask-size=25";
+    assert_eq!(format_flags(manager), flags);
+    assert_eq!(manager["extraVolumes"], json!([]));
+    let note = new.notes.last().expect("a note");
+    assert!(
+        note.ends_with("lacks: /srv/cloud, --cloud-config"),
+        "{note}"
+    );
+
+    let scheduler = &new.cluster["scheduler"];
+    assert_eq!(format_flags(scheduler), "config=/etc/kubernetes/profiles");
+    assert_eq!(scheduler["extraVolumes"][0]["name"], "profiles");
 }
 
 #[test]

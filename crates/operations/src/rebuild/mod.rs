@@ -9,6 +9,7 @@ mod differences;
 pub(crate) mod external_etcd;
 mod kept_workers;
 mod leftovers;
+mod manifest_edits;
 mod newer_versions;
 mod old_cluster;
 mod seed_files;

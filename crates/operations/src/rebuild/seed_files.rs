@@ -54,7 +54,7 @@ fn belongs_to_machine(path: &str) -> bool {
 /// Returns true if all new control-plane nodes get this file. A pod sees only its mounts of the
 /// host, so the mounts cover every file that a flag names, directly or through another file.
 fn is_shared(path: &str, cluster: &RecordedCluster) -> bool {
-    let pods = cluster.other_pods.iter().chain([&cluster.api_server]);
+    let pods = [&cluster.api_server, &cluster.manager, &cluster.scheduler].into_iter();
     let is_mounted = pods.flat_map(StaticPod::mounts).any(|mount| {
         let dir = mount["hostPath"].as_str();
         dir.is_some_and(|dir| relative_path(path, dir).is_some())

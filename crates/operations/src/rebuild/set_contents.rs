@@ -108,10 +108,11 @@ fn describe_cluster(
     let [configuration, kubelet, proxy] = unpacked.documents.clone();
     let configuration = configuration
         .ok_or_else(|| refuse_layout(set, "it has no readable ConfigMap kubeadm-config"))?;
-    let [api_server, manager, scheduler] = [
+    let [api_server, manager, scheduler, etcd] = [
         "kube-apiserver",
         "kube-controller-manager",
         "kube-scheduler",
+        "etcd",
     ]
     .map(|name| read_static_pod(&unpacked.files, name));
 
@@ -135,7 +136,10 @@ fn describe_cluster(
         proxy,
         command: command.clone(),
         api_server: api_server?,
-        other_pods: vec![manager?, scheduler?],
+        manager: manager?,
+        scheduler: scheduler?,
+        etcd: etcd?,
+        archived_paths: unpacked.files.keys().cloned().collect(),
     })
 }
 

@@ -5,6 +5,7 @@ mod compare;
 mod identity;
 mod old_addresses;
 mod pods;
+mod provider_ids;
 mod restore;
 mod stale_objects;
 mod tokens;

@@ -5,7 +5,7 @@
 //! cluster, this looks like a reboot of its machine. The objects of a kept worker stay as they are.
 
 use super::old_addresses::warn_of_old_addresses;
-use super::{RebuildContext, text};
+use super::{RebuildContext, provider_ids, text};
 use crate::rebuild::kept_workers::to_server_address;
 use kopsrun_cluster::kube::{self, ConfigMap, KubeClient, Node};
 use kopsrun_facts::node;
@@ -31,7 +31,7 @@ const CONTROL_PLANE_TAINT: &str = "node-role.kubernetes.io/control-plane";
 pub(super) fn step() -> StepDefinition<RebuildContext> {
     StepDefinition::new("forget-old-machines", check, run)
         .title("Remove the old machines from the data")
-        .sentence("delete nodes that don't come back, keep labels, taints and pod CIDRs of the others, give kube-proxy the API endpoint")
+        .sentence("delete nodes that don't come back, keep labels, taints and pod CIDRs of the others but not their provider IDs, give kube-proxy the API endpoint")
 }
 
 async fn check(rebuild_context: &RebuildContext) -> Result<StepCheck, OperationError> {
@@ -69,6 +69,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), OperationError> {
     let kube = rebuild_context.kube().await?;
     let pods = &rebuild_context.pods;
     pods.read_objects_early(&rebuild_context.cx, &kube).await;
+    provider_ids::create_saved_node(rebuild_context, &kube).await?;
     let nodes = kube.nodes().await?;
     let kept = rebuild_context.list_kept_nodes(&nodes);
     let staying = reset_nodes(rebuild_context, &kube, nodes, &kept).await?;
@@ -189,6 +190,14 @@ async fn reset_nodes(
             continue;
         };
 
+        if let Some(id) = kube::provider_id(&node).use_for_this_node_only() {
+            provider_ids::remove_provider_id(rebuild_context, kube, &json!(node)).await?;
+            let text = format!(
+                "{name} no longer has the provider ID {id} of the lost machine; if the cloud needs one, set spec.providerID of the node"
+            );
+            rebuild_context.cx.warn(None, text);
+        }
+
         let path = format!("/api/v1/nodes/{name}");
         let untaint = |node: &mut Json| {
             if let Some(Json::Array(taints)) = node.pointer_mut("/spec/taints") {
@@ -204,11 +213,6 @@ async fn reset_nodes(
                 .await?;
         }
 
-        if let Some(id) = kube::provider_id(&node).use_for_display() {
-            rebuild_context.cx.warn(None, format!(
-                "{name} keeps the provider id {id}: if that was the old machine, delete the node and restart its kubelet"
-            ));
-        }
         warn_of_cordon(rebuild_context, &node);
     }
     Ok(staying)
