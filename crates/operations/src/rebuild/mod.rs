@@ -9,6 +9,7 @@ mod differences;
 pub(crate) mod external_etcd;
 mod kept_workers;
 mod leftovers;
+mod manifest_edits;
 mod newer_versions;
 mod old_cluster;
 mod seed_files;
@@ -36,6 +37,7 @@ use kopsrun_step_engine::{
 };
 use kopsrun_steps::create::{self, ClusterPresence, ClusterSeed};
 use kopsrun_steps::readiness::ReadyTimeout;
+use kopsrun_steps::restored_tokens;
 use kopsrun_steps::set_changes::{LatestEtcdData, compare_set};
 use newer_versions::compare_versions;
 use serde::{Deserialize, Serialize};
@@ -45,6 +47,8 @@ use steps::RebuildContext;
 
 /// The name of this command in run records.
 pub const COMMAND: &str = "rebuild";
+
+const PLAIN_SECRETS: &str = "the set is from before the encryption, so Secrets come back in PLAIN TEXT, although the inventory wants them encrypted";
 
 /// Options of `rebuild`. They are stored in the run record for `resume`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -142,7 +146,6 @@ impl Operation for RebuildOptions {
             contents,
             workload_timeout: self.workload_timeout.0,
             workloads: OnceLock::new(),
-            token_hints: OnceLock::new(),
             pods: Default::default(),
         });
         let seed = ClusterSeed {
@@ -189,6 +192,12 @@ impl Operation for RebuildOptions {
         Ok(OperationPlan::new(
             format!("Rebuild the {what} from {}", self.set),
             PlanPart::from_notes(facts.notes.clone())
+                .with_notes(
+                    facts
+                        .context
+                        .lacks_encryption()
+                        .then(|| PLAIN_SECRETS.to_owned()),
+                )
                 .followed_by(creation)
                 .with_time(10),
         ))
@@ -213,7 +222,12 @@ impl Operation for RebuildOptions {
             rebuild.workloads.get().map_or("", String::as_str)
         ))
         .hints(advise_on_workers(rebuild, &facts.left_out))
-        .hints(rebuild.token_hints.get().cloned().unwrap_or_default())
+        .hints(rebuild.lacks_encryption().then(|| {
+            suggest_command(
+                "Secrets are in PLAIN TEXT; to encrypt them",
+                "kopsrun apply",
+            )
+        }))
         .hint(if rebuild.keeps_etcd() {
             "if the lost machines had volumes, restore them from their own backups"
         } else {
@@ -370,6 +384,7 @@ fn describe_loss(
     let mut notes = vec![
         "the contents of volumes are not in a backup set".to_owned(),
         "the lost machines must stay powered off: they have the same CAs and names".to_owned(),
+        restored_tokens::ALL_DELETED.to_owned(),
     ];
 
     let hosts = spec.hosts();
