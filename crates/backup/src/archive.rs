@@ -32,7 +32,7 @@ pub fn digest(path: &Path) -> io::Result<(String, u64)> {
     }
 }
 
-/// Lists all entries in the archive's order.
+/// Lists the entries in the archive's order, except those of [`list_unprintable`].
 ///
 /// # Errors
 /// The archive can't be read, or an entry has an invalid path.
@@ -42,6 +42,23 @@ pub fn entries(path: &Path) -> io::Result<Vec<FileEntry>> {
         .entries()?
         .filter_map(|entry| entry.and_then(read).transpose())
         .collect()
+}
+
+/// Returns the paths that have a control character, such as a line break. These files stay in the
+/// archive, but no manifest lists them, because their names would reach terminals and scripts.
+pub(super) fn list_unprintable(path: &Path) -> io::Result<Vec<String>> {
+    let mut paths = Vec::new();
+    for entry in Archive::new(File::open(path)?).entries_with_seek()? {
+        let path = absolute(&entry?.path()?)?;
+        if is_unprintable(&path) {
+            paths.push(path);
+        }
+    }
+    Ok(paths)
+}
+
+fn is_unprintable(path: &str) -> bool {
+    path.contains(char::is_control)
 }
 
 /// Returns the content of one file of the archive, by its absolute path on the node.
@@ -64,7 +81,7 @@ pub fn content(archive: &Path, path: &str) -> io::Result<Secret<Vec<u8>>> {
     ))
 }
 
-/// Describes one entry. Returns `None` unless it is a file, a directory or a symbolic link.
+/// Describes one entry. Returns `None` unless it is a file, a directory or a symbolic link with a printable path.
 fn read(mut entry: Entry<'_, File>) -> io::Result<Option<FileEntry>> {
     let header = entry.header().clone();
     let kind = match header.entry_type() {
@@ -74,6 +91,10 @@ fn read(mut entry: Entry<'_, File>) -> io::Result<Option<FileEntry>> {
         _ => return Ok(None),
     };
     let path = absolute(&entry.path()?)?;
+    if is_unprintable(&path) {
+        return Ok(None);
+    }
+
     let target = match kind {
         EntryKind::Link => entry.link_name()?.map(|t| t.to_string_lossy().into_owned()),
         _ => None,

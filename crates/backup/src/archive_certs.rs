@@ -32,6 +32,8 @@ pub const PATHS: &[&str] = &[
 
 /// The limit on archives that are written concurrently, because each is an open file.
 const ARCHIVES_AT_ONCE: usize = 64;
+/// The limit on warnings about one node's file names.
+const MAX_WARNINGS: usize = 10;
 
 /// Maps a node's name to its etcd files, and to a message for each configured file that can't be read.
 pub type EtcdFilesOfNodes = BTreeMap<String, (EtcdFileList, Vec<String>)>;
@@ -147,7 +149,7 @@ pub(super) async fn archive_all(
         tasks.push(async move {
             let result = match remote {
                 Ok(remote) => {
-                    archive_node(packer, remote, paths_of(node), sources, roles(node)).await
+                    archive_node(packer, remote, paths_of(node), sources, roles(node), sink).await
                 }
                 Err(error) => Err(error.clone().into()),
             };
@@ -199,6 +201,7 @@ async fn archive_node(
     mut paths: Vec<String>,
     sources: &NodeSources,
     roles: HostRoles,
+    sink: &dyn EventSink,
 ) -> Result<(NodeArchive, Option<PlainFile>), BackupError> {
     let node = remote.name.clone();
     let etcd_files = sources
@@ -221,6 +224,14 @@ async fn archive_node(
 
     let packer = packer.clone();
     let path = packer.locate_file(&name);
+    let unprintable = archive::list_unprintable(tar.path()).map_err(BackupError::io(&path))?;
+    for file in unprintable.iter().take(MAX_WARNINGS) {
+        let text = format!(
+            "{node}: {file:?} is archived, but a restore skips it: its name has a control character"
+        );
+        sink.warn(None, text);
+    }
+
     let store = move || {
         let path = packer.locate_file(&name);
         let (sha256, size) = archive::digest(tar.path()).map_err(BackupError::io(&path))?;

@@ -300,6 +300,21 @@ impl kopsrun_journal::EventSink for NoEvents {
 }
 
 #[test]
+fn a_line_break_in_one_name_costs_no_other_file() {
+    let files = ["/etc/a", "/etc/b\nc", "/etc/d\x1b/e", "/etc/f"];
+    let files = files.map(|path| (path.to_owned(), path.into()));
+    let tar = tempfile::NamedTempFile::new().expect("a file");
+    let encoded = super::added_files::encode_entries(&files).expect("encoded");
+    fs::write(tar.path(), encoded).expect("written");
+
+    let entries = super::archive::entries(tar.path()).expect("listed");
+    let paths: Vec<_> = entries.iter().map(|entry| entry.path.as_str()).collect();
+    assert_eq!(paths, ["/etc/a", "/etc/f"]);
+    let skipped = super::archive::list_unprintable(tar.path()).expect("listed");
+    assert_eq!(skipped, ["/etc/b\nc", "/etc/d\x1b/e"]);
+}
+
+#[test]
 fn path_outside_the_archive_is_refused() {
     let root = tempfile::tempdir().expect("a directory");
     let path = root.path().join("x.tar");
