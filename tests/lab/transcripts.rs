@@ -38,7 +38,9 @@ fn shape(line: &str) -> String {
     let ids = Regex::new(r"\b[0-9a-f]{13,16}\b").expect("an expression");
     let durations = Regex::new(r"\b(\d+ min )?[\d.]+ s\b").expect("an expression");
     let numbers = Regex::new(r"\d+").expect("an expression");
-    let line = ids.replace_all(line, "ID");
+    let sets = Regex::new(r"\b([a-z]+)-\d{8}-\d{6}(-[a-z0-9]{4}\b)?").expect("an expression");
+    let line = sets.replace_all(line, "$1-SET");
+    let line = ids.replace_all(&line, "ID");
     let line = durations.replace_all(&line, "TIME");
     let line = numbers.replace_all(&line, "0");
     line.split_whitespace().collect::<Vec<_>>().join(" ")

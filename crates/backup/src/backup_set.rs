@@ -44,31 +44,14 @@ impl IncompleteSet {
         kind: &str,
         taken: Timestamp,
     ) -> Result<Self, BackupError> {
-        private_dir(&directory.path)?;
-        let root = prepare_private(directory)?;
-
-        let name = format!("{kind}-{}", taken.strftime("%Y%m%d-%H%M%S"));
-        let mut count = 1;
-        loop {
-            // Two backups may begin in one second.
-            let set = match count {
-                1 => name.clone(),
-                _ => format!("{name}-{count}"),
-            };
-            count += 1;
-            let part = root.entry(format!(".{set}.part"));
-            if directory.path.entry(&set).exists() {
-                continue;
-            }
-            match DirBuilder::new().mode(0o700).create(&part) {
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-                Err(error) => return Err(BackupError::io(&part)(error)),
-                Ok(()) => return Self::lock_directory(set, directory, part),
-            }
-        }
+        // Clusters that share a store often have one schedule, so the second alone is not unique.
+        // `taken` may be a file's time, without a fraction.
+        let moment = Timestamp::new(taken.as_second(), Timestamp::now().subsec_nanosecond());
+        let id = kopsrun_journal::new_id(moment.unwrap_or(taken));
+        Self::with_name(directory, &format!("{kind}-{id}"))
     }
 
-    /// Starts a set that already has a name, because it is downloaded from a store.
+    /// Starts a set that already has a name, such as one that is downloaded from a store.
     pub(super) fn with_name(directory: &SetDirectory, set: &str) -> Result<Self, BackupError> {
         private_dir(&directory.path)?;
         let part = prepare_private(directory)?.entry(format!(".{set}.part"));
@@ -76,18 +59,11 @@ impl IncompleteSet {
             .mode(0o700)
             .create(&part)
             .map_err(BackupError::io(&part))?;
-        Self::lock_directory(set.to_owned(), directory, part)
-    }
 
-    fn lock_directory(
-        set: String,
-        directory: &SetDirectory,
-        part: PathBuf,
-    ) -> Result<Self, BackupError> {
         let lock = File::open(&part).map_err(BackupError::io(&part))?;
         lock.lock().map_err(BackupError::io(&part))?;
         Ok(Self {
-            set,
+            set: set.to_owned(),
             directory: directory.clone(),
             part,
             _lock: lock,

@@ -300,6 +300,20 @@ impl kopsrun_journal::EventSink for NoEvents {
 }
 
 #[test]
+fn sets_of_one_second_have_different_names_on_two_controllers() {
+    let names = [(); 2].map(|()| {
+        let state = tempfile::tempdir().expect("a directory");
+        let sets = crate::SetDirectory::in_state(state.path());
+        let taken = jiff::Timestamp::UNIX_EPOCH;
+        let new_set = crate::backup_set::IncompleteSet::new(&sets, "cluster", taken);
+        new_set.expect("a set").set.clone()
+    });
+
+    assert!(names[0].starts_with("cluster-19700101-000000"), "{names:?}");
+    assert_ne!(names[0], names[1]);
+}
+
+#[test]
 fn a_line_break_in_one_name_costs_no_other_file() {
     let files = ["/etc/a", "/etc/b\nc", "/etc/d\x1b/e", "/etc/f"];
     let files = files.map(|path| (path.to_owned(), path.into()));

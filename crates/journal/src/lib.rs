@@ -30,7 +30,7 @@ pub use load::{
     list_since, open, remove, summary,
 };
 pub use lock::{FileLock, LockError, LockHolder};
-pub use run::{EventObserver, RecordedRun, RunError, RunMeta, adopt, shorten_line};
+pub use run::{EventObserver, RecordedRun, RunError, RunMeta, adopt, new_id, shorten_line};
 
 /// Returns the arguments as they may be recorded: the values of names that sound secret become `***`.
 pub fn scrub(arguments: &[String]) -> Vec<String> {

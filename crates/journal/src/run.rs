@@ -120,7 +120,7 @@ pub fn shorten_line(line: &str) -> String {
 
 /// `20261120-224000-x7k2`: sorts by time, short enough to type. The last part is the fraction of the
 /// second, so runs that follow each other can't get the same id, as random letters could.
-pub(super) fn new_id(now: Timestamp) -> String {
+pub fn new_id(now: Timestamp) -> String {
     // Without letters and digits that look alike.
     const LETTERS: &[u8] = b"23456789abcdefghjkmnpqrstuvwxyz";
     let base = LETTERS.len();
