@@ -5,7 +5,7 @@ use super::failure::{CliFailure, ExitKind};
 use super::live_output;
 use super::runtime;
 use super::shared_args::{OutputFormat, RecordArgs};
-use crate::journal::{EventObserver, RecordedRun, RunEnd, RunError, RunMeta};
+use crate::journal::{EventObserver, RecordedRun, RunEnd, RunError, RunMeta, is_disk_full};
 use crate::output::text::TextRenderer;
 use crate::step_engine::OperationError;
 use crate::step_engine::cluster_site::ClusterSite;
@@ -30,12 +30,46 @@ pub(crate) fn create(
     records: &RecordArgs,
     context: &CommandContext,
 ) -> Result<RecordedRun, CliFailure> {
+    let meta = describe_run(verb, arguments, inventory, context);
+    Ok(create_from(meta, records, context)??)
+}
+
+/// Returns the identity of a run of `verb` that starts now.
+pub(crate) fn describe_run(
+    verb: &str,
+    arguments: &[String],
+    inventory: &[PathBuf],
+    context: &CommandContext,
+) -> RunMeta {
     let mut meta = RunMeta::new(verb, arguments, absolute(inventory));
     meta.user = user(context);
     meta.options = serde_json::json!({ "directory": context.directory });
-    let observer = super::log_file::with_log(observer(&meta, context)?, verb == "play", context)?;
+    meta
+}
+
+/// Creates a record like [`create`]. Returns `None` if the disk is full.
+pub(crate) fn create_unless_full(
+    meta: RunMeta,
+    records: &RecordArgs,
+    context: &CommandContext,
+) -> Result<Option<RecordedRun>, CliFailure> {
+    match create_from(meta, records, context)? {
+        Err(RunError::Io { source, .. }) if is_disk_full(&source) => Ok(None),
+        created => Ok(Some(created?)),
+    }
+}
+
+/// Creates the record of `meta`. The outer error is about the output, the inner one about the record.
+fn create_from(
+    meta: RunMeta,
+    records: &RecordArgs,
+    context: &CommandContext,
+) -> Result<Result<RecordedRun, RunError>, CliFailure> {
+    let is_play = meta.command == "play";
+    let observer = super::log_file::with_log(observer(&meta, context)?, is_play, context)?;
     let observer = super::python_callbacks::add_to(observer, context);
-    RecordedRun::create(&root(records, context), meta, Some(observer)).map_err(CliFailure::from)
+    let root = root(records, context);
+    Ok(RecordedRun::create(&root, meta, Some(observer)))
 }
 
 /// Makes the paths absolute, so that they are valid from any directory.

@@ -155,8 +155,7 @@ fn a_lost_cluster_comes_back_from_s3_on_other_machines() {
     };
     let with_store = |words: &[&str]| -> FinishedCommand {
         let mut command = lab.command(&[words, &["--passphrase-file", "passphrase"]].concat());
-        command.env("AWS_CA_BUNDLE", server.authority());
-        finish(command.env("AWS_SHARED_CREDENTIALS_FILE", server.credentials()))
+        finish(command.envs(server.environment()))
     };
     lab.write("passphrase", "kept in the safe\n");
     set_endpoint("10.99.0.11");

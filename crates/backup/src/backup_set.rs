@@ -188,6 +188,22 @@ impl Drop for IncompleteSet {
     }
 }
 
+/// Returns true if `dir` has room for the manifests of a store.
+fn has_room(dir: &Path) -> bool {
+    const NEEDED_BYTES: u64 = 32 << 20;
+    // The free space says nothing of quotas and inodes.
+    let written = tempfile::tempfile_in(dir).and_then(|mut file| io::Write::write(&mut file, b"x"));
+    written.is_ok() && measure_free_space(dir).is_none_or(|free| free >= NEEDED_BYTES)
+}
+
+/// Returns the free bytes of the file system of `dir`, or `None` if they are unknown.
+pub(super) fn measure_free_space(dir: &Path) -> Option<u64> {
+    let space = rustix::fs::statvfs(dir).ok()?;
+    Some(space.f_bavail.saturating_mul(space.f_frsize))
+}
+
+pub(super) const SHARED_MEMORY: &str = "/dev/shm";
+
 /// A private temporary directory. It is removed on drop, or after a kill by the next backup.
 /// Secrets belong in a [`crate::PlainFile`].
 #[derive(Debug)]
@@ -197,12 +213,30 @@ pub struct UnpackDirectory {
 }
 
 impl UnpackDirectory {
-    /// Creates the directory in the state directory.
+    /// Creates a directory for the manifests of a store. It is in the state directory, or in memory
+    /// if that is full: a full controller must still find its sets, and prune them.
     ///
     /// # Errors
     /// The directory can't be created or locked.
     pub fn new(directory: &SetDirectory) -> Result<Self, BackupError> {
+        if !prepare_private(directory).is_ok_and(has_room)
+            && let Some(in_memory) = Self::create_in_memory(".kopsrun-open-")
+        {
+            return Ok(in_memory);
+        }
+        Self::create_on_disk(directory)
+    }
+
+    pub(super) fn create_on_disk(directory: &SetDirectory) -> Result<Self, BackupError> {
         Self::create_in(prepare_private(directory)?, ".open-")
+    }
+
+    /// Creates the directory in shared memory. Returns `None` if that fails.
+    pub(super) fn create_in_memory(prefix: &str) -> Option<Self> {
+        let root = Path::new(SHARED_MEMORY);
+        // Another user's directory with this prefix can't be removed.
+        let _best_effort = remove_unlocked(root, prefix);
+        Self::create_in(root, prefix).ok()
     }
 
     pub(super) fn create_in(root: &Path, prefix: &str) -> Result<Self, BackupError> {

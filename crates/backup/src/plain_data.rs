@@ -1,7 +1,9 @@
 //! Temporary storage on the controller for unencrypted snapshots and keys. The data is removed when
 //! the process ends, even if it is killed.
 
-use super::backup_set::{UnpackDirectory, private_dir, private_file, remove_unlocked};
+use super::backup_set::{
+    SHARED_MEMORY, UnpackDirectory, measure_free_space, private_dir, private_file,
+};
 use super::error::BackupError;
 use super::set_directory::SetDirectory;
 use kopsrun_cluster::machine::KernelState;
@@ -13,7 +15,6 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-const SHARED_MEMORY: &str = "/dev/shm";
 const PREFIX: &str = ".kopsrun-etcd-";
 /// The extra bytes for etcd's write-ahead log, and for what an API server writes when it starts.
 const LOG_RESERVE_BYTES: u64 = 512 << 20;
@@ -45,7 +46,7 @@ impl PlainFile {
     /// The state directory can't be written.
     pub fn create(directory: &SetDirectory) -> Result<(Self, File), BackupError> {
         if !host::platform::IS_LINUX {
-            return Self::create_named(UnpackDirectory::new(directory)?);
+            return Self::create_named(UnpackDirectory::create_on_disk(directory)?);
         }
         private_dir(directory.private())?;
         Self::create_nameless(directory.private()).map_err(BackupError::io(directory.private()))
@@ -109,7 +110,7 @@ impl EtcdWorkDirectory {
     pub fn create(sets: &SetDirectory, size: u64) -> Result<Self, BackupError> {
         let directory = match create_in_memory(size) {
             Some(directory) => directory,
-            None => UnpackDirectory::new(sets)?,
+            None => UnpackDirectory::create_on_disk(sets)?,
         };
         let watchdog = Command::new("/bin/sh")
             .args(["-c", WATCHDOG, "kopsrun-watchdog"])
@@ -149,14 +150,11 @@ impl Drop for EtcdWorkDirectory {
 /// Creates a directory in shared memory. Returns `None` if that fails, if the data would not fit,
 /// or if it would leave too little memory for etcd and an API server.
 fn create_in_memory(size: u64) -> Option<UnpackDirectory> {
-    let root = Path::new(SHARED_MEMORY);
-    // Another user's directory with this prefix can't be removed. Ignore that error, or the data
-    // would be written to disk.
-    let _best_effort = remove_unlocked(root, PREFIX);
+    // This comes first, because it frees what killed processes have left.
+    let directory = UnpackDirectory::create_in_memory(PREFIX)?;
 
     let needed = size.saturating_mul(2).saturating_add(LOG_RESERVE_BYTES);
-    let space = rustix::fs::statvfs(root).ok()?;
-    let free = space.f_bavail.saturating_mul(space.f_frsize);
+    let free = measure_free_space(Path::new(SHARED_MEMORY))?;
     // The daemon's sandbox hides /proc/meminfo.
     let available = KernelState::read_local()
         .memory
@@ -164,7 +162,7 @@ fn create_in_memory(size: u64) -> Option<UnpackDirectory> {
     if free < needed || available < needed.saturating_mul(3) {
         return None;
     }
-    UnpackDirectory::create_in(root, PREFIX).ok()
+    Some(directory)
 }
 
 #[cfg(all(test, target_os = "linux"))]

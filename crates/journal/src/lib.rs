@@ -83,3 +83,9 @@ fn secret(name: &str) -> bool {
         .iter()
         .any(|word| name.contains(word))
 }
+
+/// Returns true if a write has failed because the disk or the user's quota is full.
+pub fn is_disk_full(error: &std::io::Error) -> bool {
+    use std::io::ErrorKind::{QuotaExceeded, StorageFull};
+    matches!(error.kind(), StorageFull | QuotaExceeded)
+}

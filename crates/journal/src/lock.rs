@@ -1,5 +1,6 @@
 //! The lock on the controller that allows one run at a time for each cluster. The lock in etcd is in the crate `cluster`.
 
+use super::is_disk_full;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -118,7 +119,11 @@ impl FileLock {
             }
             Err(TryLockError::Error(source)) => return Err(io(source)),
         }
-        write_holder(&mut file, Some(holder)).map_err(io)?;
+        match write_holder(&mut file, Some(holder)) {
+            // The lock works without its holder's name, and pruning needs it to free the disk.
+            Err(error) if is_disk_full(&error) => {}
+            written => written.map_err(io)?,
+        }
         Ok(Self {
             file,
             left_by: written,

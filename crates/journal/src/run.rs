@@ -195,6 +195,18 @@ impl RecordedRun {
             .recursive(false)
             .create(&dir)
             .map_err(RunError::io(&dir))?;
+
+        // A directory without a whole record would be listed as a damaged run.
+        Self::begin_in(root, dir.clone(), meta, observer)
+            .inspect_err(|_| drop(fs::remove_dir_all(&dir)))
+    }
+
+    fn begin_in(
+        root: &Path,
+        dir: PathBuf,
+        meta: RunMeta,
+        observer: Option<EventObserver>,
+    ) -> Result<Self, RunError> {
         let path = dir.join("meta.json");
         write_whole(&path, &serde_json::to_vec_pretty(&meta).unwrap_or_default())
             .map_err(RunError::io(&path))?;

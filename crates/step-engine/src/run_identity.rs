@@ -10,7 +10,7 @@ use crate::{cluster_facts, groups, host_files};
 use kopsrun_backup::ClusterFingerprint;
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::fingerprint::{AUTHORITIES, history_path, parse_history};
-use kopsrun_journal::{FileLock, LockError, LockHolder, RecordedRun, RunMeta};
+use kopsrun_journal::{FileLock, LockError, LockHolder, RecordedRun, RunMeta, is_disk_full};
 use kopsrun_safe_types::foreign::JoinName;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -53,10 +53,16 @@ impl RunIdentity {
         site: &ClusterSite,
         holder: &LockHolder,
     ) -> Result<Vec<FileLock>, LockError> {
+        self.take_each_lock(site, holder).collect()
+    }
+
+    fn take_each_lock<'a>(
+        &'a self,
+        site: &'a ClusterSite,
+        holder: &'a LockHolder,
+    ) -> impl Iterator<Item = Result<FileLock, LockError>> + 'a {
         let names = std::iter::once(&site.cluster).chain(&self.machines);
-        names
-            .map(|name| FileLock::take(&site.locks, name, holder))
-            .collect()
+        names.map(|name| FileLock::take(&site.locks, name, holder))
     }
 
     /// Returns the union of both identities.
@@ -135,7 +141,11 @@ pub async fn lock_machines(
     site: &ClusterSite,
     holder: &LockHolder,
 ) -> Result<Vec<FileLock>, LockError> {
-    RunIdentity::read_from_hosts(site).await.lock(site, holder)
+    let identity = RunIdentity::read_from_hosts(site).await;
+    // If a full disk has no room for a lock file, no run holds that lock, and none can take it.
+    let has_no_room = |lock: &Result<FileLock, LockError>| matches!(lock, Err(LockError::Io { source, .. }) if is_disk_full(source));
+    let locks = identity.take_each_lock(site, holder);
+    locks.filter(|lock| !has_no_room(lock)).collect()
 }
 
 /// Saves the identity of the cluster in the run record, and drops the cached facts of any other.

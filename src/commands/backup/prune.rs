@@ -1,6 +1,6 @@
 //! `kopsrun backup prune`: removes old sets.
 
-use super::{begin, fail_if_unlisted};
+use super::fail_if_unlisted;
 use crate::backup::retention::{RetentionDecision, RetentionPolicy};
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
@@ -8,7 +8,9 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::cli::shared_args::OutputFormat;
-use crate::journal::{EventSink, LockHolder, RunEnd, RunEvent};
+use crate::journal::{
+    EventRecord, EventSink, LockHolder, RecordedRun, RunEnd, RunEvent, RunMeta, is_disk_full,
+};
 use crate::output::table::TextTable;
 use crate::tools::backup::prune::{self, PrunePlan, PruneResult};
 use clap::Args;
@@ -61,8 +63,15 @@ pub(super) fn run(
             return fail_if_unlisted(listing_errors);
         }
 
-        let record = begin("backup prune", arguments, &args.operation, context)?;
-        let removed = prune::remove(&site, &all, &LockHolder::from_run(record.meta())).await;
+        let sources = context.named_sources(&args.operation.hosts);
+        let meta = run_record::describe_run("backup prune", arguments, &sources, context);
+        let begin =
+            || run_record::create_unless_full(meta.clone(), &args.operation.records, context);
+        let record = begin()?;
+        let removed = prune::remove(&site, &all, &LockHolder::from_run(&meta)).await;
+        // A full disk may have room for the record now.
+        let record = record.or_else(|| begin().ok().flatten());
+
         let (end, exit_code, message) = match &removed {
             Ok(places) => {
                 let (is_all_removed, lines) = describe_removed(places);
@@ -82,12 +91,31 @@ pub(super) fn run(
             next: Vec::new(),
             commands: None,
         };
-        record
-            .emit_synced(finished)
-            .map_err(run_record::unwritable)?;
+        report_end(finished, record, &meta, context)?;
         fail_if_unlisted(listing_errors)?;
         Ok(exit_code)
     })
+}
+
+/// Prints the end of the run, and records it unless the disk is full.
+fn report_end(
+    event: RunEvent,
+    record: Option<RecordedRun>,
+    meta: &RunMeta,
+    context: &CommandContext,
+) -> Result<(), CliFailure> {
+    let Some(record) = record else {
+        run_record::observe_without_record(meta, context)?(&EventRecord {
+            seq: 0,
+            time: jiff::Timestamp::now(),
+            event,
+        });
+        return Ok(());
+    };
+    match record.emit_synced(event) {
+        Err(error) if !is_disk_full(&error) => Err(run_record::unwritable(error)),
+        _ => Ok(()),
+    }
 }
 
 /// Returns whether no removal was refused, and a description of the removed and the refused sets of

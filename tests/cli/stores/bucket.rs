@@ -3,6 +3,7 @@
 use crate::oracle;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use serde_json::Value;
+use std::ffi::OsString;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -91,6 +92,14 @@ impl BucketServer {
             "s3://{place}?region=eu-1&profile={user}&endpoint={}",
             self.url(port)
         )
+    }
+
+    /// The variables with which kopsrun trusts the server and finds its users.
+    pub fn environment(&self) -> Vec<(&'static str, OsString)> {
+        vec![
+            ("AWS_CA_BUNDLE", self.authority().into()),
+            ("AWS_SHARED_CREDENTIALS_FILE", self.credentials().into()),
+        ]
     }
 
     pub fn authority(&self) -> PathBuf {

@@ -2,26 +2,47 @@
 //! Directories and SFTP are in `backup_sets`, with a real cluster.
 
 mod bucket;
+mod disks;
 
 use bucket::BucketServer;
 use serde_json::json;
 use sha2::{Digest, Sha256};
+use std::ffi::OsString;
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// The directory of backups of a controller, and its kopsrun.
-struct BackupController<'a> {
-    server: &'a BucketServer,
+struct BackupController {
     home: tempfile::TempDir,
+    environment: Vec<(&'static str, OsString)>,
 }
 
-impl<'a> BackupController<'a> {
-    fn new(server: &'a BucketServer) -> Self {
-        let home = tempfile::tempdir().expect("a directory");
-        Self { server, home }
+impl BackupController {
+    fn new(server: &BucketServer) -> Self {
+        Self {
+            environment: server.environment(),
+            ..Self::without_bucket()
+        }
+    }
+
+    fn without_bucket() -> Self {
+        Self {
+            home: tempfile::tempdir().expect("a directory"),
+            environment: Vec::new(),
+        }
+    }
+
+    /// Runs a shell script that may mount, where nobody else sees it. Returns its output, which must have each of `wanted`.
+    #[track_caller]
+    fn run_with_mounts(&self, script: &str, wanted: &[&str]) -> String {
+        let mut command = Command::new("unshare");
+        command.args((!rustix::process::geteuid().is_root()).then_some("--map-root-user"));
+        command.args(["--mount", "sh", "-exc", script]);
+        self.prepare(&mut command);
+        expect_output(command.env("K", env!("CARGO_BIN_EXE_kopsrun")), 0, wanted)
     }
 
     fn backups(&self) -> PathBuf {
@@ -34,32 +55,50 @@ impl<'a> BackupController<'a> {
             .arg("backup")
             .args(words)
             // The sets that are made here are not encrypted.
-            .args((words[0] == "copy").then_some("--plain"))
+            .args((words[0] == "copy").then_some("--plain"));
+        self.prepare(&mut command);
+        command
+    }
+
+    fn prepare(&self, command: &mut Command) {
+        command
             .env_clear()
             .env("HOME", self.home.path())
             .env("PATH", "/usr/bin:/bin")
-            .env("AWS_CA_BUNDLE", self.server.authority())
-            .env("AWS_SHARED_CREDENTIALS_FILE", self.server.credentials())
+            .envs(self.environment.clone())
             .current_dir(self.home.path())
             .stdin(Stdio::null());
-        command
     }
 
     /// It ends with this code and says each of these.
     #[track_caller]
     fn says(&self, words: &[&str], code: i32, wanted: &[&str]) -> String {
-        let Output {
-            status,
-            stdout,
-            stderr,
-        } = self.command(words).output().expect("kopsrun starts");
-        let text = [stdout, stderr].concat();
-        let text = String::from_utf8_lossy(&text).into_owned();
-        assert_eq!(status.code(), Some(code), "{words:?}: {text}");
-        for word in wanted {
-            assert!(text.contains(word), "{words:?}: no '{word}' in: {text}");
+        expect_output(&mut self.command(words), code, wanted)
+    }
+
+    /// Makes the [`CLUSTER_SETS`], and the inventory of their cluster, which is down.
+    fn make_known_cluster(&self, store: &str) {
+        let print = json!({ "etcd_cluster_id": "a1", "authorities": {} });
+        for (day, name) in (1..).zip(CLUSTER_SETS) {
+            let taken = format!("2026-11-0{day}T00:00:00Z");
+            let more = json!({ "taken": taken, "cluster": print, "snapshot": describe_snapshot() });
+            self.make(name, 1, more);
+            fs::write(self.backups().join(name).join("snapshot.db"), b"x").expect("written");
         }
-        text
+
+        let inventory = self.home.path().join("inventory.yml");
+        let hosts = "all:\n  children:\n    etcd:\n      hosts:\n        gone:\n          ansible_host: 127.0.0.1\n          ansible_port: 1\n";
+        let text = format!("{hosts}  vars:\n    kopsrun_stores:\n      - {store}\n");
+        fs::write(&inventory, text).expect("written");
+
+        // The cluster can't be asked; what was seen of it last says whose sets these are.
+        let name = inventory
+            .canonicalize()
+            .expect("there")
+            .display()
+            .to_string();
+        let seen = json!({ name: { "at": "2026-11-02T00:00:00Z", "fingerprint": print, "revision": 1, "raft_index": 1 } });
+        fs::write(self.backups().join(".seen.json"), seen.to_string()).expect("written");
     }
 
     /// The fingerprint of the key that signs what it puts into stores.
@@ -113,7 +152,30 @@ fn hash(bytes: &[u8]) -> String {
     hex::encode(Sha256::digest(bytes))
 }
 
+#[track_caller]
+fn expect_output(command: &mut Command, code: i32, wanted: &[&str]) -> String {
+    let output = command.output().expect("it starts");
+    let text = [output.stdout, output.stderr].concat();
+    let text = String::from_utf8_lossy(&text).into_owned();
+    let words = command.get_args();
+    assert_eq!(output.status.code(), Some(code), "{words:?}: {text}");
+    for word in wanted {
+        assert!(text.contains(word), "{words:?}: no '{word}' in: {text}");
+    }
+    text
+}
+
+/// Returns the manifest's entry for a snapshot with the content `x`.
+fn describe_snapshot() -> serde_json::Value {
+    json!({
+        "file": "snapshot.db", "size": 1, "sha256": hash(b"x"), "cluster_id": "a1", "member_id": "b", "member": "etcd1",
+        "etcd_version": "3.5.16", "revision_before": 1, "raft_index": 1, "without_majority": false,
+        "summary": { "revision": 1, "pairs": 0, "keys": 0, "hash": "0", "consistent_index": null, "resources": {} },
+    })
+}
+
 const SET: &str = "certs-20261121-093000";
+const CLUSTER_SETS: [&str; 2] = ["cluster-20261101-000000", "cluster-20261102-000000"];
 
 /// Proves docs/security.md: "A set was made by a trusted controller".
 #[test]
@@ -121,16 +183,16 @@ fn buckets_hold_copies_that_are_proven() {
     let server = BucketServer::start();
     let here = BackupController::new(&server);
     here.make(SET, 12, json!({}));
-    what_is_wrong_is_told_by_its_name(&here);
-    a_copy_comes_back_on_another_controller(&here);
-    a_forged_set_is_not_taken(&here);
-    damaged_copies_are_found_and_mended(&here);
+    what_is_wrong_is_told_by_its_name(&here, &server);
+    a_copy_comes_back_on_another_controller(&here, &server);
+    a_forged_set_is_not_taken(&here, &server);
+    damaged_copies_are_found_and_mended(&here, &server);
     no_intact_file_is_lost_to_a_damaged_copy(&server);
-    a_network_that_breaks_delays_a_copy_only(&here);
-    a_killed_copy_is_no_set_and_goes(&here);
-    one_store_that_fails_keeps_the_other_copies(&here);
-    a_bucket_with_object_lock_takes_sets(&here);
-    a_refusal_to_remove_is_told(&here);
+    a_network_that_breaks_delays_a_copy_only(&here, &server);
+    a_killed_copy_is_no_set_and_goes(&here, &server);
+    one_store_that_fails_keeps_the_other_copies(&here, &server);
+    a_bucket_with_object_lock_takes_sets(&here, &server);
+    a_refusal_to_remove_is_told(&here, &server);
 }
 
 #[test]
@@ -165,8 +227,7 @@ fn only_an_unreadable_set_makes_a_directory_store_unreadable() {
     assert_eq!(listed.status.code(), Some(2), "{listed:?}");
 }
 
-fn what_is_wrong_is_told_by_its_name(here: &BackupController<'_>) {
-    let server = here.server;
+fn what_is_wrong_is_told_by_its_name(here: &BackupController, server: &BucketServer) {
     let copy = |store: &str, wanted: &[&str]| {
         let text = here.says(&["copy", SET, "--store", store], 2, wanted);
         let secrets = fs::read_to_string(server.credentials()).expect("users");
@@ -218,8 +279,8 @@ fn what_is_wrong_is_told_by_its_name(here: &BackupController<'_>) {
     assert!(server.objects("sets").is_empty());
 }
 
-fn a_copy_comes_back_on_another_controller(here: &BackupController<'_>) {
-    let store = here.server.store("sets/prod", "owner");
+fn a_copy_comes_back_on_another_controller(here: &BackupController, server: &BucketServer) {
+    let store = server.store("sets/prod", "owner");
     let store = store.as_str();
     here.says(
         &["copy", SET, "--store", store],
@@ -232,7 +293,7 @@ fn a_copy_comes_back_on_another_controller(here: &BackupController<'_>) {
         &["already in s3://sets/prod and intact"],
     );
     here.says(&["list", "--store", store], 0, &["here, s3://sets/prod"]);
-    let there = BackupController::new(here.server);
+    let there = BackupController::new(server);
     there.says(&["list"], 0, &["no backup sets yet"]);
     // Whoever can write to a store could have put it there.
     let refused = [
@@ -260,11 +321,11 @@ fn a_copy_comes_back_on_another_controller(here: &BackupController<'_>) {
     );
     for file in ["manifest.json", "node1.tar"] {
         let read =
-            |of: &BackupController<'_>| fs::read(of.backups().join(SET).join(file)).expect("read");
+            |of: &BackupController| fs::read(of.backups().join(SET).join(file)).expect("read");
         assert!(read(here) == read(&there), "{file}");
     }
     // Another cluster's set of the same second.
-    let stranger = BackupController::new(here.server);
+    let stranger = BackupController::new(server);
     stranger.make(SET, 1, json!({ "paths": ["/other"] }));
     stranger.says(
         &["copy", SET, "--store", store],
@@ -274,8 +335,8 @@ fn a_copy_comes_back_on_another_controller(here: &BackupController<'_>) {
 }
 
 /// Who can write to a store can't bring files to nodes.
-fn a_forged_set_is_not_taken(here: &BackupController<'_>) {
-    let first = BackupController::new(here.server);
+fn a_forged_set_is_not_taken(here: &BackupController, server: &BucketServer) {
+    let first = BackupController::new(server);
     first.make(SET, 1, json!({}));
     let other = tempfile::tempdir().expect("a directory");
     let copy = [
@@ -290,7 +351,7 @@ fn a_forged_set_is_not_taken(here: &BackupController<'_>) {
     let folder = store.path().join(SET);
     let store = store.path().to_str().expect("a path");
     here.says(&["copy", SET, "--store", store], 0, &["copied"]);
-    let there = BackupController::new(here.server);
+    let there = BackupController::new(server);
     there.says(&["trust", &here.key()], 0, &[]);
     there.says(&["list", "--store", store], 0, &[SET]);
     // An old set, signed and whole, under a later name.
@@ -334,8 +395,7 @@ fn a_forged_set_is_not_taken(here: &BackupController<'_>) {
     );
 }
 
-fn damaged_copies_are_found_and_mended(here: &BackupController<'_>) {
-    let server = here.server;
+fn damaged_copies_are_found_and_mended(here: &BackupController, server: &BucketServer) {
     let store = server.store("sets/prod", "owner");
     let store = store.as_str();
     let key = format!("prod/{SET}/node1.tar");
@@ -392,12 +452,7 @@ fn damaged_copies_are_found_and_mended(here: &BackupController<'_>) {
 
 fn no_intact_file_is_lost_to_a_damaged_copy(server: &BucketServer) {
     let here = BackupController::new(server);
-    let snapshot = json!({
-        "file": "snapshot.db", "size": 1, "sha256": hash(b"x"), "cluster_id": "a1", "member_id": "b", "member": "etcd1",
-        "etcd_version": "3.5.16", "revision_before": 1, "raft_index": 1, "without_majority": false,
-        "summary": { "revision": 1, "pairs": 0, "keys": 0, "hash": "0", "consistent_index": null, "resources": {} },
-    });
-    here.make(SET, 1, json!({ "snapshot": snapshot }));
+    here.make(SET, 1, json!({ "snapshot": describe_snapshot() }));
     let own = here.backups().join(SET);
     fs::write(own.join("snapshot.db"), "x").expect("written");
     let store = tempfile::tempdir().expect("a directory");
@@ -441,22 +496,22 @@ fn no_intact_file_is_lost_to_a_damaged_copy(server: &BucketServer) {
     assert!(read(&stored, "snapshot.db") == b"x");
 }
 
-fn a_network_that_breaks_delays_a_copy_only(here: &BackupController<'_>) {
-    let port = here.server.network(4, 1_500_000, Duration::from_millis(1));
-    let store = here.server.behind(port, "sets/slow", "owner");
+fn a_network_that_breaks_delays_a_copy_only(here: &BackupController, server: &BucketServer) {
+    let port = server.network(4, 1_500_000, Duration::from_millis(1));
+    let store = server.behind(port, "sets/slow", "owner");
     here.says(
         &["copy", SET, "--store", &store],
         0,
         &["copied to s3://sets/slow"],
     );
-    let store = here.server.store("sets/slow", "owner");
+    let store = server.store("sets/slow", "owner");
     here.says(
         &["drill", "--depth=checksums", SET, "--store", &store],
         0,
         &["in s3://sets/slow: intact"],
     );
     // Nobody is there at all.
-    let store = here.server.behind(1, "sets/slow", "owner");
+    let store = server.behind(1, "sets/slow", "owner");
     here.says(
         &["copy", SET, "--store", &store],
         2,
@@ -464,8 +519,7 @@ fn a_network_that_breaks_delays_a_copy_only(here: &BackupController<'_>) {
     );
 }
 
-fn a_killed_copy_is_no_set_and_goes(here: &BackupController<'_>) {
-    let server = here.server;
+fn a_killed_copy_is_no_set_and_goes(here: &BackupController, server: &BucketServer) {
     let uploads = || {
         let answer = server.ask("list_multipart_uploads", json!({ "Bucket": "sets" }));
         answer["Uploads"].as_array().map_or(0, Vec::len)
@@ -512,17 +566,17 @@ fn a_killed_copy_is_no_set_and_goes(here: &BackupController<'_>) {
 }
 
 /// Work that was noted and has come to no end.
-fn notes(here: &BackupController<'_>) -> usize {
+fn notes(here: &BackupController) -> usize {
     let entries = fs::read_dir(here.backups()).expect("sets").flatten();
     let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
     names.filter(|name| name.starts_with(".half-")).count()
 }
 
-fn one_store_that_fails_keeps_the_other_copies(here: &BackupController<'_>) {
+fn one_store_that_fails_keeps_the_other_copies(here: &BackupController, server: &BucketServer) {
     let disk = here.home.path().join("disk");
     fs::create_dir(&disk).expect("made");
     let disk = disk.to_str().expect("text");
-    let broken = here.server.store("nowhere", "owner");
+    let broken = server.store("nowhere", "owner");
     here.says(
         &["copy", SET, "--store", &broken, "--store", disk],
         2,
@@ -548,8 +602,8 @@ fn one_store_that_fails_keeps_the_other_copies(here: &BackupController<'_>) {
 }
 
 /// Such a bucket takes nothing without a checksum, neither whole files nor parts.
-fn a_bucket_with_object_lock_takes_sets(here: &BackupController<'_>) {
-    let store = here.server.store("locked", "owner");
+fn a_bucket_with_object_lock_takes_sets(here: &BackupController, server: &BucketServer) {
+    let store = server.store("locked", "owner");
     here.says(
         &["copy", SET, "--store", &store],
         0,
@@ -563,41 +617,10 @@ fn a_bucket_with_object_lock_takes_sets(here: &BackupController<'_>) {
 }
 
 /// The writer may write and read, not remove: what goes by rule stays there, and the rest is done.
-fn a_refusal_to_remove_is_told(here: &BackupController<'_>) {
-    let print = json!({ "etcd_cluster_id": "a1", "authorities": {} });
-    for (name, taken) in [
-        ("cluster-20261101-000000", "2026-11-01T00:00:00Z"),
-        ("cluster-20261102-000000", "2026-11-02T00:00:00Z"),
-    ] {
-        let snapshot = json!({
-            "file": "snapshot.db", "size": 1, "sha256": hash(b"x"), "cluster_id": "a1", "member_id": "b", "member": "etcd1",
-            "etcd_version": "3.5.16", "revision_before": 1, "raft_index": 1, "without_majority": false,
-            "summary": { "revision": 1, "pairs": 0, "keys": 0, "hash": "0", "consistent_index": null, "resources": {} },
-        });
-        here.make(
-            name,
-            1,
-            json!({ "taken": taken, "cluster": print, "snapshot": snapshot }),
-        );
-        fs::write(here.backups().join(name).join("snapshot.db"), b"x").expect("written");
-    }
-    let inventory = here.home.path().join("inventory.yml");
-    let hosts = "all:\n  children:\n    etcd:\n      hosts:\n        gone:\n          ansible_host: 127.0.0.1\n          ansible_port: 1\n";
-    let store = here.server.store("sets/kept", "writer");
-    fs::write(
-        &inventory,
-        format!("{hosts}  vars:\n    kopsrun_stores:\n      - {store}\n"),
-    )
-    .expect("written");
-    // The cluster can't be asked; what was seen of it last says whose sets these are.
-    let name = inventory
-        .canonicalize()
-        .expect("there")
-        .display()
-        .to_string();
-    let seen = json!({ name: { "at": "2026-11-02T00:00:00Z", "fingerprint": print, "revision": 1, "raft_index": 1 } });
-    fs::write(here.backups().join(".seen.json"), seen.to_string()).expect("written");
-    let sets = ["cluster-20261101-000000", "cluster-20261102-000000"];
+fn a_refusal_to_remove_is_told(here: &BackupController, server: &BucketServer) {
+    let store = server.store("sets/kept", "writer");
+    here.make_known_cluster(&store);
+    let sets = CLUSTER_SETS;
     here.says(
         &["copy", sets[0], sets[1]],
         0,

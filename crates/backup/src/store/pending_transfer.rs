@@ -4,6 +4,7 @@
 use super::BackupStore;
 use crate::backup_set::MANIFEST;
 use crate::error::BackupError;
+use kopsrun_journal::is_disk_full;
 use kopsrun_safe_types::foreign::JoinName;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, OpenOptions};
@@ -26,9 +27,44 @@ enum TransferNoteLine {
 
 /// The note file of one unfinished change. The process that makes the change holds a lock on it.
 pub(super) struct TransferNote {
-    path: PathBuf,
     set: String,
-    file: Mutex<File>,
+    /// The path and the open file, or `None` if the controller's disk is full.
+    file: Option<(PathBuf, Mutex<File>)>,
+}
+
+/// Creates and locks an empty note in `root`.
+fn create_locked(root: &Path) -> io::Result<(PathBuf, Mutex<File>)> {
+    for count in 0u32.. {
+        let path = root.entry(format!("{NOTE}{}-{count}", std::process::id()));
+        let mut options = OpenOptions::new();
+        match options
+            .append(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&path)
+        {
+            Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
+            Err(error) => return Err(error),
+            Ok(file) => {
+                file.lock()?;
+                // Before the note was locked, another process may have removed it as
+                // abandoned. In that case, try the next name.
+                if path.exists() {
+                    return Ok((path, Mutex::new(file)));
+                }
+            }
+        }
+    }
+    Err(io::ErrorKind::AlreadyExists.into())
+}
+
+/// Turns the error of a full disk into `None`. A note only serves to tidy up after a kill, so its
+/// lack must not stop a copy or a removal.
+fn unless_full<T>(written: io::Result<T>) -> io::Result<Option<T>> {
+    match written {
+        Err(error) if is_disk_full(&error) => Ok(None),
+        written => written.map(Some),
+    }
 }
 
 impl TransferNote {
@@ -38,42 +74,15 @@ impl TransferNote {
         store: &dyn BackupStore,
         set: &str,
     ) -> Result<Self, BackupError> {
-        let create_locked = || {
-            for count in 0u32.. {
-                let path = root.entry(format!("{NOTE}{}-{count}", std::process::id()));
-                let mut options = OpenOptions::new();
-                match options
-                    .append(true)
-                    .create_new(true)
-                    .mode(0o600)
-                    .open(&path)
-                {
-                    Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
-                    Err(error) => return Err(error),
-                    Ok(file) => {
-                        file.lock()?;
-                        // Before the note was locked, another process may have removed it as
-                        // abandoned. In that case, try the next name.
-                        if path.exists() {
-                            return Ok((path, file));
-                        }
-                    }
-                }
-            }
-            Err(io::ErrorKind::AlreadyExists.into())
-        };
-
-        let (path, file) = create_locked().map_err(BackupError::io(root))?;
         let note = Self {
-            path,
             set: set.to_owned(),
-            file: Mutex::new(file),
+            file: unless_full(create_locked(root)).map_err(BackupError::io(root))?,
         };
         note.write(&TransferNoteLine::Set {
             store: store.name().to_owned(),
             set: set.to_owned(),
         })
-        .map_err(BackupError::io(&note.path))?;
+        .map_err(BackupError::io(root))?;
         Ok(note)
     }
 
@@ -86,15 +95,21 @@ impl TransferNote {
     }
 
     fn write(&self, line: &TransferNoteLine) -> io::Result<()> {
-        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some((_, file)) = &self.file else {
+            return Ok(());
+        };
+        let mut file = file.lock().unwrap_or_else(PoisonError::into_inner);
         let text = format!("{}\n", serde_json::to_string(line)?);
-        file.write_all(text.as_bytes())?;
-        file.sync_all()
+        let written = file.write_all(text.as_bytes());
+        unless_full(written.and_then(|()| file.sync_all())).map(drop)
     }
 
     /// Removes the note after the change has succeeded.
     pub(super) fn remove_note(self) -> Result<(), BackupError> {
-        fs::remove_file(&self.path).map_err(BackupError::io(&self.path))
+        match &self.file {
+            Some((path, _)) => fs::remove_file(path).map_err(BackupError::io(path)),
+            None => Ok(()),
+        }
     }
 
     /// Removes the files of a failed change. If that fails too, the note stays for the next process.
