@@ -33,10 +33,10 @@ pub(crate) fn open(
             .map_err(|why| CliFailure::new(ExitKind::Input, why))?;
         let name = place.to_string();
 
-        Ok::<Arc<dyn BackupStore>, CliFailure>(match place {
-            StoreLocation::Directory(path) => Arc::new(DirectoryStore::new(path)),
+        let store: Box<dyn BackupStore> = match place {
+            StoreLocation::Directory(path) => Box::new(DirectoryStore::new(path)),
             StoreLocation::Sftp { host, path } => {
-                Arc::new(SftpStore::new(name, reach(&host)?, path))
+                Box::new(SftpStore::new(name, reach(&host)?, path))
             }
             StoreLocation::S3 {
                 bucket,
@@ -50,9 +50,12 @@ pub(crate) fn open(
                     settings,
                     authorities,
                 });
-                Arc::new(S3Store::new(name, bucket))
+                Box::new(S3Store::new(name, bucket))
             }
-        })
+        };
+        Ok(context
+            .store_watches
+            .limit_time(&text.to_string_lossy(), store))
     };
 
     names.iter().map(open_store).collect()

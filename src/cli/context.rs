@@ -11,6 +11,7 @@ use super::shared_args::{
 };
 use super::warnings;
 use crate::backup::KeyDirectory;
+use crate::backup::store::StoreWatches;
 use crate::cli::vault_secrets::{self, VaultSecretArgs, WhenNoSecret};
 use crate::language::inventory::{self, BrokenSourcePolicy, GroupVarsSource, Inventory};
 use crate::language::python_modules::InstalledAnsible;
@@ -61,6 +62,8 @@ pub(crate) struct CommandContext {
     pub interactive: bool,
     /// The token that Ctrl-C and SIGTERM cancel.
     pub cancel: CancellationToken,
+    /// The time limits of the backup stores.
+    pub store_watches: StoreWatches,
     pub(super) runtime: CommandRuntime,
     keyring: OnceLock<Arc<VaultKeyring>>,
     ansible: OnceLock<Arc<InstalledAnsible>>,
@@ -148,6 +151,7 @@ impl CommandContext {
             terminal,
             interactive: io::stdin().is_terminal() && io::stderr().is_terminal(),
             cancel: CancellationToken::new(),
+            store_watches: StoreWatches::default(),
             runtime: CommandRuntime::default(),
             keyring: OnceLock::new(),
             ansible: OnceLock::new(),

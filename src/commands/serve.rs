@@ -67,6 +67,7 @@ pub(super) fn run(args: &ServeArgs, context: &CommandContext) -> Result<u8, CliF
 
     let settings = read(args.config.as_ref(), context)?;
     heal::log(context);
+    context.store_watches.allow_retries();
     let site = args.operation.site(context)?;
     let healing = settings.heal.as_ref().map(|path| heal::read(path, context));
     let healing = healing.transpose()?;

@@ -146,6 +146,7 @@ pub(crate) async fn heal_until_cancelled(
     evaluations: Option<&EvaluationSender>,
     context: &CommandContext,
 ) -> Result<(), CliFailure> {
+    context.store_watches.allow_retries();
     tokio::select! {
         // `restart_api_servers` restarts control-plane services during an API outage. It returns at
         // once if the settings don't ask for that, which must not stop healing.

@@ -9,25 +9,53 @@ use rustix::fs::{AtFlags, Mode, OFlags};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use tokio::io::AsyncRead;
+use tokio::sync::Semaphore;
+
+/// The most threads that work on one store. A hung mount never gives them back, and a daemon asks again and again.
+const MAX_THREADS: usize = 16;
 
 pub struct DirectoryStore {
     name: String,
-    root: PathBuf,
+    root: Arc<StoreRoot>,
+    threads: Arc<Semaphore>,
 }
 
 impl DirectoryStore {
     pub fn new(root: PathBuf) -> Self {
         Self {
             name: root.display().to_string(),
-            root,
+            root: Arc::new(StoreRoot { path: root }),
+            threads: Arc::new(Semaphore::new(MAX_THREADS)),
         }
     }
 
+    /// Runs `work` on another thread, because any call can block on a network mount.
+    async fn run_on_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&StoreRoot) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let permit = Arc::clone(&self.threads).acquire_owned().await;
+        let root = Arc::clone(&self.root);
+        let thread = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            work(&root)
+        });
+        thread.await?
+    }
+}
+
+/// The directory of a store. Its methods block.
+struct StoreRoot {
+    path: PathBuf,
+}
+
+impl StoreRoot {
     /// Fails if the directory is missing, so that an unmounted share is not taken for an empty
     /// store.
     fn require_root(&self) -> io::Result<()> {
-        if self.root.is_dir() {
+        if self.path.is_dir() {
             return Ok(());
         }
         let why = "there is no such directory: mount it, or create it first";
@@ -38,12 +66,48 @@ impl DirectoryStore {
     /// folder in the meantime.
     fn folder(&self, set: &str) -> io::Result<fs::File> {
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        Ok(rustix::fs::open(self.root.entry(set), flags, Mode::empty())?.into())
+        Ok(rustix::fs::open(self.path.entry(set), flags, Mode::empty())?.into())
+    }
+
+    fn list_files(&self, set: Option<&str>) -> io::Result<Vec<StoredObject>> {
+        let mut found = Vec::new();
+        if let Some(set) = set {
+            self.files(set, &mut found)?;
+            return Ok(found);
+        }
+
+        self.require_root()?;
+        for entry in fs::read_dir(&self.path)? {
+            let entry = entry?;
+            if entry.file_type()?.is_dir() {
+                let folder = entry.file_name().to_string_lossy().into_owned();
+                skip_foreign(&folder, self.files(&folder, &mut found))?;
+            }
+        }
+        Ok(found)
+    }
+
+    /// Creates the empty file `part`, and the set's folder if needed. Returns the folder and the file.
+    fn create_part(&self, set: &str, part: &str) -> io::Result<(fs::File, fs::File)> {
+        self.require_root()?;
+        match rustix::fs::mkdir(self.path.entry(set), Mode::RWXU) {
+            Ok(()) | Err(rustix::io::Errno::EXIST) => {}
+            Err(error) => return Err(error.into()),
+        }
+
+        let folder = self.folder(set)?;
+        gone_is_fine(remove_in(&folder, part))?;
+        let file = open_in(
+            &folder,
+            part,
+            OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL,
+        )?;
+        Ok((folder, file))
     }
 
     /// Adds the regular files in a set's folder to `into`.
     fn files(&self, set: &str, into: &mut Vec<StoredObject>) -> io::Result<()> {
-        for entry in gone_is_empty(fs::read_dir(self.root.entry(set)))? {
+        for entry in gone_is_empty(fs::read_dir(self.path.entry(set)))? {
             let entry = entry?;
             let meta = entry.metadata()?;
             if meta.is_file() {
@@ -107,36 +171,23 @@ impl BackupStore for DirectoryStore {
     }
 
     fn directory(&self) -> Option<&Path> {
-        Some(&self.root)
+        Some(&self.root.path)
     }
 
     fn list<'a>(&'a self, set: Option<&'a str>) -> BoxFuture<'a, io::Result<Vec<StoredObject>>> {
-        Box::pin(async move {
-            let mut found = Vec::new();
-            if let Some(set) = set {
-                self.files(set, &mut found)?;
-                return Ok(found);
-            }
-
-            self.require_root()?;
-            for entry in fs::read_dir(&self.root)? {
-                let entry = entry?;
-                if entry.file_type()?.is_dir() {
-                    let folder = entry.file_name().to_string_lossy().into_owned();
-                    skip_foreign(&folder, self.files(&folder, &mut found))?;
-                }
-            }
-            Ok(found)
-        })
+        let set = set.map(str::to_owned);
+        Box::pin(self.run_on_thread(move |root| root.list_files(set.as_deref())))
     }
 
     fn read<'a>(&'a self, set: &'a str, file: &'a str) -> BoxFuture<'a, io::Result<StoreReader>> {
-        Box::pin(async move {
-            let file = open_in(&self.folder(set)?, file, OFlags::RDONLY)?;
+        let set = set.to_owned();
+        let file = file.to_owned();
+        Box::pin(self.run_on_thread(move |root| {
+            let file = open_in(&root.folder(&set)?, &file, OFlags::RDONLY)?;
             // The read must come from the disk, not from the cache of the write just before.
             host::platform::bypass_cache(&file);
             Ok(Box::new(tokio::fs::File::from_std(file)) as StoreReader)
-        })
+        }))
     }
 
     fn write<'a>(
@@ -147,35 +198,41 @@ impl BackupStore for DirectoryStore {
         _size: u64,
         _begun: &'a TransferBegun<'a>,
     ) -> BoxFuture<'a, io::Result<()>> {
+        let set = set.to_owned();
+        let part = format!(".{file}.part");
+        let part_path = relative_path(&part);
+        let path = relative_path(file);
         Box::pin(async move {
-            self.require_root()?;
-            match rustix::fs::mkdir(self.root.entry(set), Mode::RWXU) {
-                Ok(()) | Err(rustix::io::Errno::EXIST) => {}
-                Err(error) => return Err(error.into()),
-            }
-
-            let folder = self.folder(set)?;
-            let part = format!(".{file}.part");
-            gone_is_fine(remove_in(&folder, &part))?;
-            let new = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
-            let mut into = tokio::fs::File::from_std(open_in(&folder, &part, new)?);
+            let creation = self.run_on_thread(move |root| root.create_part(&set, &part));
+            let (folder, into) = creation.await?;
+            let mut into = tokio::fs::File::from_std(into);
             tokio::io::copy(from, &mut into).await?;
-            into.sync_all().await?;
 
-            rustix::fs::renameat(&folder, relative_path(&part), &folder, relative_path(file))?;
-            folder.sync_all()?;
-            fs::File::open(&self.root)?.sync_all()
+            let into = into.into_std().await;
+            let publication = self.run_on_thread(move |root| {
+                into.sync_all()?;
+                rustix::fs::renameat(&folder, part_path, &folder, path)?;
+                folder.sync_all()?;
+                fs::File::open(&root.path)?.sync_all()
+            });
+            publication.await
         })
     }
 
     fn remove<'a>(&'a self, set: &'a str, file: &'a str) -> BoxFuture<'a, io::Result<()>> {
-        Box::pin(async move {
-            gone_is_fine(self.folder(set).and_then(|folder| remove_in(&folder, file)))
-        })
+        let set = set.to_owned();
+        let file = file.to_owned();
+        Box::pin(self.run_on_thread(move |root| {
+            gone_is_fine(
+                root.folder(&set)
+                    .and_then(|folder| remove_in(&folder, &file)),
+            )
+        }))
     }
 
     fn remove_folder<'a>(&'a self, set: &'a str) -> BoxFuture<'a, io::Result<()>> {
-        Box::pin(async move { gone_is_fine(fs::remove_dir(self.root.entry(set))) })
+        let set = set.to_owned();
+        Box::pin(self.run_on_thread(move |root| gone_is_fine(fs::remove_dir(root.path.entry(set)))))
     }
 }
 

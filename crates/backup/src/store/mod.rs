@@ -9,6 +9,7 @@ mod remote_sets;
 mod repair;
 mod s3;
 mod sftp;
+mod time_limit;
 
 pub use copy::{CopyOutcome, copy};
 pub use directory::DirectoryStore;
@@ -17,6 +18,7 @@ pub use remote_sets::{check, contains, download, list_sets, manifest, remove, sy
 pub use repair::{repair, repair_manifest};
 pub use s3::{BucketSettings, S3Store};
 pub use sftp::SftpStore;
+pub use time_limit::StoreWatches;
 
 use crate::backup_set::is_named_like_set;
 use futures::future::BoxFuture;
@@ -41,6 +43,8 @@ pub struct StoredObject {
 pub type TransferBegun<'a> = dyn Fn(&str) -> io::Result<()> + Send + Sync + 'a;
 
 /// A store for copies of backup sets. Each file is written atomically.
+///
+/// A call never blocks its thread, and has no time limit of its own: [`StoreWatches`] adds that.
 pub trait BackupStore: Send + Sync {
     /// Returns the store's name as it was configured. It contains no secret.
     fn name(&self) -> &str;
@@ -54,6 +58,9 @@ pub trait BackupStore: Send + Sync {
     fn host(&self) -> Option<&str> {
         None
     }
+
+    /// Drops the connection to a store that has hung. The next call makes a new one.
+    fn disconnect(&self) {}
 
     /// Lists the files of one set, or of all sets.
     fn list<'a>(&'a self, set: Option<&'a str>) -> BoxFuture<'a, io::Result<Vec<StoredObject>>>;

@@ -1,5 +1,6 @@
 //! A store in an S3 or S3-compatible bucket.
 
+use super::time_limit::LONGEST_SECONDS;
 use super::{BackupStore, StoreReader, StoredObject, TransferBegun};
 use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
@@ -22,8 +23,6 @@ const MIN_PART_BYTES: u64 = 5 << 20;
 const MAX_PARTS: u64 = 10_000;
 /// The number of parts that are uploaded concurrently.
 const AT_ONCE: usize = 4;
-/// The timeout for one part, and between two pieces of a response.
-const TRANSFER_LIMIT: Duration = Duration::from_secs(300);
 /// The number of retries for a request. Their pauses add up to about ten seconds, which outlasts a
 /// server restart but still reports a wrong address soon.
 const MAX_RETRIES: usize = 10;
@@ -145,8 +144,7 @@ fn build(bucket: &BucketSettings) -> object_store::Result<AmazonS3> {
     );
     let mut client = ClientOptions::new()
         .with_timeout_disabled()
-        .with_default_headers(headers)
-        .with_read_timeout(TRANSFER_LIMIT);
+        .with_default_headers(headers);
     for authority in bucket.authorities.iter() {
         for certificate in Certificate::from_pem_bundle(authority)? {
             client = client.with_root_certificate(certificate);
@@ -159,7 +157,7 @@ fn build(bucket: &BucketSettings) -> object_store::Result<AmazonS3> {
 
     let retry = RetryConfig {
         max_retries: MAX_RETRIES,
-        retry_timeout: TRANSFER_LIMIT * 4,
+        retry_timeout: Duration::from_secs(LONGEST_SECONDS),
         ..RetryConfig::default()
     };
     let mut builder = AmazonS3Builder::new()

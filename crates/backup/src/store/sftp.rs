@@ -2,20 +2,23 @@
 //!
 //! It uses SFTP instead of the agent, because backup accounts often have no shell, or are on appliances.
 
+use super::time_limit::LONGEST_SECONDS;
 use super::{BackupStore, StoreReader, StoredObject, TransferBegun, skip_foreign};
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
-use kopsrun_connection::HostLink;
+use kopsrun_connection::{HostLink, LinkError};
 use russh_sftp::client::error::Error;
 use russh_sftp::client::fs::Metadata;
 use russh_sftp::client::{Config, SftpSession};
 use russh_sftp::protocol::{OpenFlags, StatusCode};
 use std::io;
-use tokio::io::{AsyncRead, AsyncWriteExt};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::OnceCell;
 
-/// The timeout for one response, in seconds. Syncing a gigabyte to a slow disk takes minutes.
-const RESPONSE_LIMIT_SECONDS: u64 = 600;
+/// The bytes after which an upload is synced to disk. A server answers nothing while it syncs, and
+/// for a gigabyte that would look like a hang.
+const SYNC_BYTES: u64 = 16 << 20;
 /// The number of folders that are listed concurrently.
 const FOLDERS_AT_ONCE: usize = 16;
 
@@ -23,7 +26,7 @@ pub struct SftpStore {
     name: String,
     link: HostLink,
     root: String,
-    session: OnceCell<SftpSession>,
+    session: Mutex<Arc<OnceCell<Arc<SftpSession>>>>,
 }
 
 impl SftpStore {
@@ -34,28 +37,34 @@ impl SftpStore {
             name,
             link,
             root,
-            session: OnceCell::new(),
+            session: Mutex::default(),
         }
     }
 
-    async fn session(&self) -> io::Result<&SftpSession> {
+    async fn session(&self) -> io::Result<Arc<SftpSession>> {
         let open = || async {
             let stream = self
                 .link
                 .subsystem("sftp")
                 .await
-                .map_err(io::Error::other)?;
+                .map_err(convert_link_error)?;
             let config = Config {
                 max_concurrent_reads: 64,
                 max_concurrent_writes: 64,
-                request_timeout_secs: RESPONSE_LIMIT_SECONDS,
+                request_timeout_secs: LONGEST_SECONDS,
                 ..Config::default()
             };
             SftpSession::new_with_config(stream, config)
                 .await
+                .map(Arc::new)
                 .map_err(io::Error::from)
         };
-        self.session.get_or_try_init(open).await
+        let session = Arc::clone(&self.lock_session());
+        session.get_or_try_init(open).await.cloned()
+    }
+
+    fn lock_session(&self) -> MutexGuard<'_, Arc<OnceCell<Arc<SftpSession>>>> {
+        self.session.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn path(&self, below: &[&str]) -> String {
@@ -125,15 +134,23 @@ impl SftpStore {
         let flags = OpenFlags::CREATE | OpenFlags::TRUNCATE | OpenFlags::WRITE;
         let into = session.open_with_flags_and_attributes(&part, flags, mode(0o600));
         let mut into = into.await.map_err(|error| to_io_error(&part, error))?;
-        tokio::io::copy(from, &mut into).await?;
-        // Wait for the response to every write, and for a sync to disk if the server supports that.
-        into.flush().await?;
+        // Each copy ends with a flush: it waits for all responses, and for a sync if the server supports that.
+        while tokio::io::copy(&mut (&mut *from).take(SYNC_BYTES), &mut into).await? == SYNC_BYTES {}
         into.shutdown().await?;
 
         // SFTP can't rename onto an existing file.
         none_if_missing(session.remove_file(&path).await, &path)?;
         let renamed = session.rename(&part, &path).await;
         renamed.map_err(|error| to_io_error(&path, error))
+    }
+}
+
+/// Marks a host that is down as timed out, so that it is not tried again. A refusal costs no time.
+fn convert_link_error(error: LinkError) -> io::Error {
+    if error.is_down() && !matches!(error, LinkError::Refused { .. }) {
+        io::Error::new(io::ErrorKind::TimedOut, error)
+    } else {
+        io::Error::other(error)
     }
 }
 
@@ -177,12 +194,17 @@ impl BackupStore for SftpStore {
         Some(self.link.name())
     }
 
+    fn disconnect(&self) {
+        *self.lock_session() = Arc::default();
+    }
+
     fn list<'a>(&'a self, set: Option<&'a str>) -> BoxFuture<'a, io::Result<Vec<StoredObject>>> {
         Box::pin(async move {
             if let Some(set) = set {
                 return self.files(set).await;
             }
-            let sets = self.sets().await?;
+            // The session may have broken, and a daemon lists the store again.
+            let sets = self.sets().await.inspect_err(|_| self.disconnect())?;
             let folders: Vec<_> = sets
                 .iter()
                 .map(|set| async move { skip_foreign(set, self.files(set).await) })
