@@ -5,7 +5,7 @@ use super::failure::{CliFailure, ExitKind};
 use super::operation_args::OperationArgs;
 use super::stderr_progress::StderrProgress;
 use crate::backup::store::{
-    BackupStore, BucketSettings, DirectoryStore, S3Store, SftpStore, StoreLocation,
+    BackupStore, BucketSettings, DirectoryStore, MountRecord, S3Store, SftpStore, StoreLocation,
 };
 use crate::connection::HostLink;
 use crate::language::value::Value;
@@ -32,11 +32,14 @@ pub(crate) fn open(
         let place = StoreLocation::parse(&text.to_string_lossy(), &context.directory)
             .map_err(|why| CliFailure::new(ExitKind::Input, why))?;
         let name = place.to_string();
+        let mount = MountRecord::in_state(&context.state(), &name);
 
         let store: Box<dyn BackupStore> = match place {
-            StoreLocation::Directory(path) => Box::new(DirectoryStore::new(path)),
+            StoreLocation::Directory(path) => {
+                Box::new(DirectoryStore::with_mount(path, Some(mount)))
+            }
             StoreLocation::Sftp { host, path } => {
-                Box::new(SftpStore::new(name, reach(&host)?, path))
+                Box::new(SftpStore::new(name, reach(&host)?, path, mount))
             }
             StoreLocation::S3 {
                 bucket,

@@ -66,13 +66,13 @@ impl SetDirectory {
 /// Returns true if `path` is a mount point. It asks the kernel (Linux 5.8 and later), because a
 /// bind mount may have the same device as its parent.
 #[cfg(target_os = "linux")]
-fn is_mount_point(path: &Path) -> bool {
+pub(crate) fn is_mount_point(path: &Path) -> bool {
     use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
     statx(CWD, path, AtFlags::empty(), StatxFlags::empty())
         .is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
 }
 
 #[cfg(not(target_os = "linux"))]
-fn is_mount_point(_path: &Path) -> bool {
+pub(crate) fn is_mount_point(_path: &Path) -> bool {
     false
 }

@@ -1,6 +1,7 @@
 //! Real file systems that are full, or not mounted.
 
-use super::{BackupController, CLUSTER_SETS};
+use super::{BackupController, CLUSTER_SETS, SET};
+use serde_json::json;
 
 #[test]
 fn a_full_controller_is_pruned() {
@@ -26,4 +27,33 @@ fn a_full_controller_is_pruned() {
         let removal = format!("removed {old} from");
         assert_eq!(text.matches(&removal).count(), 2, "{text}");
     }
+}
+
+#[test]
+fn an_unmounted_mount_point_is_no_store() {
+    let here = BackupController::without_bucket();
+    here.make(SET, 1, json!({}));
+    let script = format!(
+        r#"copy() {{ $K backup copy --plain {SET} --store "$1"; }}
+        refused() {{
+            copy "$1" && exit 1
+            $K backup list --store "$1" && exit 1
+            [ -z "$(ls "$1")" ]
+        }}
+        mkdir -p plain seen/sets 'in fstab' unit etc/systemd/system
+        printf '%s\n' "nas:/ $PWD/in\\040fstab nfs noauto" '#'"nas:/ $PWD/plain nfs" >etc/fstab
+        echo "Where=$PWD/unit" >etc/systemd/system/unit.mount
+        mount --bind etc /etc
+        copy plain; refused 'in fstab'; refused unit
+        mount -t tmpfs none 'in fstab'; copy 'in fstab'
+
+        mount -t tmpfs none seen; mkdir seen/sets; copy seen/sets
+        umount seen; refused seen/sets
+        # As systemd does for a scheduled job.
+        mount --bind seen seen; refused seen/sets
+        # Another disk takes its turn.
+        mount -t tmpfs none seen; mkdir seen/sets; copy seen/sets"#
+    );
+    let wanted = ["/seen is not mounted", "from /etc/fstab", "unit.mount"];
+    here.run_with_mounts(&script, &wanted);
 }

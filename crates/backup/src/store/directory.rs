@@ -2,7 +2,7 @@
 //!
 //! Anyone with write access can create links there, so no link below the store's directory is followed.
 
-use super::{BackupStore, StoreReader, StoredObject, TransferBegun, skip_foreign};
+use super::{BackupStore, MountRecord, StoreReader, StoredObject, TransferBegun, skip_foreign};
 use futures::future::BoxFuture;
 use kopsrun_safe_types::foreign::JoinName;
 use rustix::fs::{AtFlags, Mode, OFlags};
@@ -23,10 +23,16 @@ pub struct DirectoryStore {
 }
 
 impl DirectoryStore {
+    /// Opens the controller's own directory of sets like a store.
     pub fn new(root: PathBuf) -> Self {
+        Self::with_mount(root, None)
+    }
+
+    /// Opens a directory. With `mount`, it fails while it is missing or not mounted.
+    pub fn with_mount(root: PathBuf, mount: Option<MountRecord>) -> Self {
         Self {
             name: root.display().to_string(),
-            root: Arc::new(StoreRoot { path: root }),
+            root: Arc::new(StoreRoot { path: root, mount }),
             threads: Arc::new(Semaphore::new(MAX_THREADS)),
         }
     }
@@ -49,34 +55,45 @@ impl DirectoryStore {
 /// The directory of a store. Its methods block.
 struct StoreRoot {
     path: PathBuf,
+    mount: Option<MountRecord>,
 }
 
 impl StoreRoot {
-    /// Fails if the directory is missing, so that an unmounted share is not taken for an empty
-    /// store.
+    /// Fails if the directory is missing or not mounted, so that it is not taken for an empty store.
+    /// The error is never `NotFound`, which would say that the store lacks a file.
     fn require_root(&self) -> io::Result<()> {
-        if self.path.is_dir() {
+        let Some(mount) = &self.mount else {
             return Ok(());
-        }
-        let why = "there is no such directory: mount it, or create it first";
-        Err(io::Error::new(io::ErrorKind::NotFound, why))
+        };
+        mount
+            .check_local(&self.path)
+            .map_err(|error| match error.kind() {
+                io::ErrorKind::NotFound => {
+                    io::Error::other("there is no such directory: mount it, or create it first")
+                }
+                _ => error,
+            })
     }
 
     /// Opens the folder of a set. Files are opened relative to this handle, so nobody can swap the
     /// folder in the meantime.
     fn folder(&self, set: &str) -> io::Result<fs::File> {
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        Ok(rustix::fs::open(self.path.entry(set), flags, Mode::empty())?.into())
+        let folder = rustix::fs::open(self.path.entry(set), flags, Mode::empty());
+        if folder.is_err() {
+            self.require_root()?;
+        }
+        Ok(folder?.into())
     }
 
     fn list_files(&self, set: Option<&str>) -> io::Result<Vec<StoredObject>> {
+        self.require_root()?;
         let mut found = Vec::new();
         if let Some(set) = set {
             self.files(set, &mut found)?;
             return Ok(found);
         }
 
-        self.require_root()?;
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
             if entry.file_type()?.is_dir() {

@@ -4,6 +4,7 @@
 mod copy;
 mod directory;
 mod location;
+mod mounts;
 mod pending_transfer;
 mod remote_sets;
 mod repair;
@@ -14,6 +15,7 @@ mod time_limit;
 pub use copy::{CopyOutcome, copy};
 pub use directory::DirectoryStore;
 pub use location::StoreLocation;
+pub use mounts::MountRecord;
 pub use remote_sets::{check, contains, download, list_sets, manifest, remove, sync_verification};
 pub use repair::{repair, repair_manifest};
 pub use s3::{BucketSettings, S3Store};

@@ -2,9 +2,10 @@
 //!
 //! It uses SFTP instead of the agent, because backup accounts often have no shell, or are on appliances.
 
+use super::mounts::{FileSystemChain, MountRecord};
 use super::time_limit::LONGEST_SECONDS;
 use super::{BackupStore, StoreReader, StoredObject, TransferBegun, skip_foreign};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use futures::{StreamExt, TryStreamExt, stream};
 use kopsrun_connection::{HostLink, LinkError};
 use russh_sftp::client::error::Error;
@@ -12,6 +13,7 @@ use russh_sftp::client::fs::Metadata;
 use russh_sftp::client::{Config, SftpSession};
 use russh_sftp::protocol::{OpenFlags, StatusCode};
 use std::io;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::OnceCell;
@@ -26,17 +28,19 @@ pub struct SftpStore {
     name: String,
     link: HostLink,
     root: String,
+    mount: MountRecord,
     session: Mutex<Arc<OnceCell<Arc<SftpSession>>>>,
 }
 
 impl SftpStore {
     /// Creates a store in the directory `root`, which is absolute or relative to the login
     /// directory. The connection is made on first use.
-    pub fn new(name: String, link: HostLink, root: String) -> Self {
+    pub fn new(name: String, link: HostLink, root: String, mount: MountRecord) -> Self {
         Self {
             name,
             link,
             root,
+            mount,
             session: Mutex::default(),
         }
     }
@@ -71,6 +75,20 @@ impl SftpStore {
         let root = self.root.trim_end_matches('/');
         let parts = std::iter::once(root).chain(below.iter().copied());
         parts.collect::<Vec<_>>().join("/")
+    }
+
+    /// Fails if the directory is missing or not mounted, so that it is not taken for an empty store.
+    async fn require_root(&self) -> io::Result<()> {
+        let session = self.session().await?;
+        let root = self.path(&[""]);
+        if none_if_missing(session.metadata(&root).await, &root)?.is_none() {
+            let why = format!("there is no directory {root}: create it first");
+            return Err(io::Error::other(why));
+        }
+        match read_file_systems(&session, &root).await {
+            Some(chain) => self.mount.check_chain(&chain),
+            None => Ok(()),
+        }
     }
 
     async fn files(&self, set: &str) -> io::Result<Vec<StoredObject>> {
@@ -110,21 +128,13 @@ impl SftpStore {
         let path = self.path(&[set, file]);
 
         if none_if_missing(session.metadata(&dir).await, &dir)?.is_none() {
+            self.require_root().await?;
             // Two concurrent uploads of one set may both try to create the folder.
             let creation = session.create_dir(&dir).await;
             if let Err(error) = creation
                 && session.metadata(&dir).await.is_err()
             {
-                let root = self.path(&[""]);
-                return Err(
-                    match none_if_missing(session.metadata(&root).await, &root)? {
-                        Some(_) => to_io_error(&dir, error),
-                        None => io::Error::new(
-                            io::ErrorKind::NotFound,
-                            format!("there is no directory {root}: create it first"),
-                        ),
-                    },
-                );
+                return Err(to_io_error(&dir, error));
             }
             // Some servers refuse this. Each file is created private all the same.
             let _refused = session.set_metadata(&dir, mode(0o700)).await;
@@ -143,6 +153,17 @@ impl SftpStore {
         let renamed = session.rename(&part, &path).await;
         renamed.map_err(|error| to_io_error(&path, error))
     }
+}
+
+/// Returns the file systems from `root` upwards, or `None` if the server doesn't show them.
+async fn read_file_systems(session: &SftpSession, root: &str) -> Option<FileSystemChain> {
+    let root = session.canonicalize(root).await.ok()?.to_string();
+    let ids = Path::new(&root).ancestors().map(|path| async move {
+        let found = session.fs_info(path.to_str()?).await.ok()??;
+        Some((path.to_owned(), found.fs_id))
+    });
+    let ids: Option<_> = join_all(ids).await.into_iter().collect();
+    ids.map(FileSystemChain)
 }
 
 /// Marks a host that is down as timed out, so that it is not tried again. A refusal costs no time.
@@ -200,11 +221,13 @@ impl BackupStore for SftpStore {
 
     fn list<'a>(&'a self, set: Option<&'a str>) -> BoxFuture<'a, io::Result<Vec<StoredObject>>> {
         Box::pin(async move {
+            // The session may have broken, and a daemon lists the store again.
+            let root = self.require_root().await;
+            root.inspect_err(|_| self.disconnect())?;
             if let Some(set) = set {
                 return self.files(set).await;
             }
-            // The session may have broken, and a daemon lists the store again.
-            let sets = self.sets().await.inspect_err(|_| self.disconnect())?;
+            let sets = self.sets().await?;
             let folders: Vec<_> = sets
                 .iter()
                 .map(|set| async move { skip_foreign(set, self.files(set).await) })
