@@ -1,15 +1,19 @@
 //! The stores for copies of backup sets: from the command line, or else from the inventory.
 
+use super::connection_pool;
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
 use super::operation_args::OperationArgs;
 use super::stderr_progress::StderrProgress;
 use crate::backup::store::{
-    BackupStore, BucketSettings, DirectoryStore, MountRecord, S3Store, SftpStore, StoreLocation,
+    BackupStore, BucketSettings, DirectoryStore, MountRecord, S3Store, SftpLogin, SftpStore,
+    StoreLocation,
 };
-use crate::connection::HostLink;
+use crate::connection::{ConnectionPool, ConnectionTarget, HostLink};
+use crate::language::inventory::Inventory;
 use crate::language::value::Value;
 use crate::step_engine::cluster_site::BackupLocations;
+use crate::step_engine::{OperationError, groups};
 use crate::tools::backup::backup_locations;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,8 +22,8 @@ use std::sync::Arc;
 /// The variable of the group `all` that names one store or a list of stores.
 pub(crate) const VARIABLE: &str = "kopsrun_stores";
 
-/// A function that returns the connection to the host with the given name.
-type StoreRoute<'a> = dyn Fn(&str) -> Result<HostLink, CliFailure> + 'a;
+/// A function that returns the connection to the host of an SFTP store.
+type StoreRoute<'a> = dyn Fn(&SftpLogin) -> Result<HostLink, CliFailure> + 'a;
 
 /// Opens the named stores. `reach` provides the connections to the hosts of SFTP stores.
 pub(crate) fn open(
@@ -38,8 +42,8 @@ pub(crate) fn open(
             StoreLocation::Directory(path) => {
                 Box::new(DirectoryStore::with_mount(path, Some(mount)))
             }
-            StoreLocation::Sftp { host, path } => {
-                Box::new(SftpStore::new(name, reach(&host)?, path, mount))
+            StoreLocation::Sftp { login, path } => {
+                Box::new(SftpStore::new(name, reach(&login)?, path, mount))
             }
             StoreLocation::S3 {
                 bucket,
@@ -62,6 +66,40 @@ pub(crate) fn open(
     };
 
     names.iter().map(open_store).collect()
+}
+
+/// Returns the connection variable `name` as the URL of an SFTP store sets it, or `None` if it doesn't.
+pub(super) fn find_login_variable(login: &SftpLogin, name: &str) -> Option<String> {
+    match name {
+        "ansible_user" => login.user.clone(),
+        "ansible_port" => login.port.map(|port| port.to_string()),
+        _ => None,
+    }
+}
+
+/// Returns the connection to a store's host that is in no inventory. Like ssh, it reads `~/.ssh/config`.
+pub(super) fn link_outside_host(
+    login: &SftpLogin,
+    pool: &ConnectionPool,
+) -> Result<HostLink, CliFailure> {
+    let variable = |name: &str| find_login_variable(login, name);
+    let host = login.host.trim_matches(['[', ']']);
+    let target = ConnectionTarget::resolve(host, &variable, pool.settings());
+    Ok(pool.lazy_link(&target.map_err(OperationError::from)?))
+}
+
+/// Hides the hosts of these SFTP stores from the cluster's commands, unless they have a role in the cluster.
+pub(super) fn hide_store_hosts(inventory: &Inventory, names: &[String]) -> Arc<Inventory> {
+    let mut hosts = Vec::new();
+    for name in names {
+        if let Ok(StoreLocation::Sftp { login, .. }) = StoreLocation::parse(name, Path::new("")) {
+            let own = inventory.groups_of(&login.host);
+            if !own.iter().any(|group| groups::is_cluster_group(group)) {
+                hosts.push(login.host);
+            }
+        }
+    }
+    Arc::new(inventory.with_hidden_hosts(hosts))
 }
 
 /// Returns the store names in the value of [`VARIABLE`]. The list is empty if it is not set.
@@ -126,16 +164,12 @@ impl OperationArgs {
             return Ok(self.site(context)?.places());
         }
 
-        let refuse_host = |host: &str| {
-            Err(CliFailure::new(
-                ExitKind::Input,
-                format!("an inventory is needed to connect to {host}"),
-            )
-            .hint("specify an inventory: -i inventory.yml"))
+        let reach = |login: &SftpLogin| {
+            link_outside_host(login, &connection_pool::pool(&self.connection, context)?)
         };
         Ok(BackupLocations {
             here: self.backups(context),
-            stores: open(&self.stores, &refuse_host, context)?,
+            stores: open(&self.stores, &reach, context)?,
         })
     }
 }

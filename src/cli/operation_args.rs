@@ -10,6 +10,7 @@ use super::playbook_request;
 use super::run_record;
 use super::shared_args::{BecomeArgs, ConnectionArgs, HostArgs, RecordArgs};
 use super::warnings;
+use crate::backup::store::SftpLogin;
 use crate::backup::{DecryptionKeys, SetDirectory, encryption};
 use crate::cli::inventory_scope::InventoryHostVars;
 use crate::connection::{ConnectionPool, ConnectionTarget};
@@ -241,8 +242,16 @@ impl OperationArgs {
         context: &CommandContext,
     ) -> Result<ClusterSite, CliFailure> {
         let pool = connection_pool::pool(&self.connection, context)?;
-        let request = self.request(&inventory, &cluster, context)?;
+        let mut request = self.request(&inventory, &cluster, context)?;
         let variables = RenderedVariables::new(&request);
+        let declared = match variables.of_all(backup_stores::VARIABLE) {
+            Err(_) if !self.stores.is_empty() => Vec::new(),
+            declared => backup_stores::names(declared?),
+        };
+        let all_stores = [&declared[..], &self.stores].concat();
+        let inventory = backup_stores::hide_store_hosts(&inventory, &all_stores);
+        request.inventory = Arc::clone(&inventory);
+
         let make_lookups = variables.lookup_maker(
             &pool,
             self.connection.user.clone(),
@@ -250,17 +259,16 @@ impl OperationArgs {
         );
         let lookups = make_lookups(&inventory);
 
-        let reach = |host: &str| {
-            if !inventory.has_host(host) {
-                return Err(CliFailure::new(
-                    ExitKind::Input,
-                    format!("the store's host {host} is not in the inventory"),
-                ));
+        let reach = |login: &SftpLogin| {
+            // The variables of `all` are for the inventory's hosts: they may have the nodes' password.
+            if !inventory.has_host(&login.host) {
+                return backup_stores::link_outside_host(login, &pool);
             }
-            Ok(pool.lazy_link(&variables.resolve_target(host, &pool)?))
+            let in_url = |name: &str| backup_stores::find_login_variable(login, name);
+            Ok(pool.lazy_link(&variables.resolve_target_with(&login.host, &pool, &in_url)?))
         };
         let stores = if self.stores.is_empty() {
-            &backup_stores::names(variables.of_all(backup_stores::VARIABLE)?)
+            &declared
         } else {
             &self.stores
         };
@@ -451,9 +459,19 @@ impl RenderedVariables {
         host: &str,
         pool: &ConnectionPool,
     ) -> Result<ConnectionTarget, OperationError> {
+        self.resolve_target_with(host, pool, &|_| None)
+    }
+
+    /// Like [`Self::resolve_target`], but the variables that `preferred` returns come first.
+    fn resolve_target_with(
+        &self,
+        host: &str,
+        pool: &ConnectionPool,
+        preferred: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<ConnectionTarget, OperationError> {
         let failure = OnceLock::new();
         let variable = |name: &str| {
-            let text = self.text(host, name);
+            let text = preferred(name).map_or_else(|| self.text(host, name), |text| Ok(Some(text)));
             text.map_err(|why| failure.set(why)).ok()?
         };
         let target = ConnectionTarget::resolve(host, &variable, pool.settings());

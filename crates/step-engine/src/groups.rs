@@ -25,6 +25,12 @@ pub const DERIVED: &[(&str, &[&str])] = &[
     ),
 ];
 
+/// Returns true if `group` gives its hosts a role in the cluster.
+pub fn is_cluster_group(group: &str) -> bool {
+    let mut derived = DERIVED.iter();
+    group == ETCD || derived.any(|(name, sources)| *name == group || sources.contains(&group))
+}
+
 /// Returns the control-plane hosts of the inventory.
 pub fn control_plane_hosts(site: &ClusterSite) -> Vec<String> {
     hosts_of(site, &CONTROL_PLANE)

@@ -69,24 +69,13 @@ pub(super) fn run(args: &BackupArgs, context: &CommandContext) -> Result<u8, Cli
     }
 }
 
-/// Returns the hosts of the inventory that `--limit` selects, except those that only serve as a
-/// store and are not part of the cluster.
+/// Returns the hosts of the inventory that `--limit` selects.
 fn hosts(site: &ClusterSite, operation: &OperationArgs) -> Result<Vec<String>, CliFailure> {
     let limit = operation.hosts.limit.as_deref();
     let chosen = site
         .inventory
         .select("all", limit, UnknownNamePolicy::Fault)?;
-    let is_store_only = |host: &str| {
-        let store = site.stores.iter().any(|store| store.host() == Some(host));
-        store
-            && site
-                .inventory
-                .groups_of(host)
-                .iter()
-                .all(|group| &**group == "ungrouped")
-    };
-    let hosts = chosen.hosts.iter().map(ToString::to_string);
-    Ok(hosts.filter(|host| !is_store_only(host)).collect())
+    Ok(chosen.hosts.iter().map(ToString::to_string).collect())
 }
 
 /// Creates the run record for the command `verb`, to which `arguments` were given.

@@ -6,5 +6,6 @@ mod connections;
 mod first_contact;
 mod host_keys;
 mod proxies;
+mod sftp_stores;
 mod sshd;
 mod transfers;

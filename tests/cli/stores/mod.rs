@@ -1,5 +1,5 @@
 //! Copies of backup sets in buckets: a real server with TLS, users and policies, and networks that are slow or break.
-//! Directories and SFTP are in `backup_sets`, with a real cluster.
+//! SFTP is in `connection`, and with a real cluster in `backup_sets`.
 
 mod bucket;
 mod disks;
@@ -15,8 +15,8 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// The directory of backups of a controller, and its kopsrun.
-struct BackupController {
-    home: tempfile::TempDir,
+pub(crate) struct BackupController {
+    pub(crate) home: tempfile::TempDir,
     environment: Vec<(&'static str, OsString)>,
 }
 
@@ -28,7 +28,7 @@ impl BackupController {
         }
     }
 
-    fn without_bucket() -> Self {
+    pub(crate) fn without_bucket() -> Self {
         Self {
             home: tempfile::tempdir().expect("a directory"),
             environment: Vec::new(),
@@ -60,7 +60,7 @@ impl BackupController {
         command
     }
 
-    fn prepare(&self, command: &mut Command) {
+    pub(crate) fn prepare(&self, command: &mut Command) {
         command
             .env_clear()
             .env("HOME", self.home.path())
@@ -72,7 +72,7 @@ impl BackupController {
 
     /// It ends with this code and says each of these.
     #[track_caller]
-    fn says(&self, words: &[&str], code: i32, wanted: &[&str]) -> String {
+    pub(crate) fn says(&self, words: &[&str], code: i32, wanted: &[&str]) -> String {
         expect_output(&mut self.command(words), code, wanted)
     }
 
@@ -108,7 +108,7 @@ impl BackupController {
     }
 
     /// A set with the archive of one node, of so many MiB that don't repeat.
-    fn make(&self, name: &str, mib: usize, more: serde_json::Value) {
+    pub(crate) fn make(&self, name: &str, mib: usize, more: serde_json::Value) {
         let dir = self.backups().join(name);
         fs::create_dir_all(&dir).expect("a directory");
         let mut state = 0x9e37_79b9_7f4a_7c15_u64;
@@ -153,7 +153,7 @@ fn hash(bytes: &[u8]) -> String {
 }
 
 #[track_caller]
-fn expect_output(command: &mut Command, code: i32, wanted: &[&str]) -> String {
+pub(crate) fn expect_output(command: &mut Command, code: i32, wanted: &[&str]) -> String {
     let output = command.output().expect("it starts");
     let text = [output.stdout, output.stderr].concat();
     let text = String::from_utf8_lossy(&text).into_owned();
@@ -174,7 +174,7 @@ fn describe_snapshot() -> serde_json::Value {
     })
 }
 
-const SET: &str = "certs-20261121-093000";
+pub(crate) const SET: &str = "certs-20261121-093000";
 const CLUSTER_SETS: [&str; 2] = ["cluster-20261101-000000", "cluster-20261102-000000"];
 
 /// Proves docs/security.md: "A set was made by a trusted controller".
@@ -270,11 +270,6 @@ fn what_is_wrong_is_told_by_its_name(here: &BackupController, server: &BucketSer
         &["copy", SET, "--store", "ftp://x/y"],
         4,
         &["not a supported store type"],
-    );
-    here.says(
-        &["list", "--store", "sftp://node9/x"],
-        4,
-        &["an inventory is needed to connect to node9"],
     );
     assert!(server.objects("sets").is_empty());
 }

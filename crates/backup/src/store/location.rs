@@ -1,4 +1,4 @@
-//! Parses the location of a store: a directory, `sftp://HOST/PATH` or `s3://BUCKET/PREFIX`.
+//! Parses the location of a store: a directory, `sftp://[USER@]HOST[:PORT]/PATH` or `s3://BUCKET/PREFIX`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,8 +12,7 @@ const SETTINGS: [&str; 3] = ["endpoint", "region", "profile"];
 pub enum StoreLocation {
     Directory(PathBuf),
     Sftp {
-        /// The host's name in the inventory.
-        host: String,
+        login: SftpLogin,
         /// An absolute path, or one relative to the login directory.
         path: String,
     },
@@ -25,11 +24,30 @@ pub enum StoreLocation {
     },
 }
 
+/// The part of an SFTP URL before the path.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SftpLogin {
+    /// A name in the inventory, or else a name or address for SSH.
+    pub host: String,
+    pub user: Option<String>,
+    pub port: Option<u16>,
+}
+
+impl fmt::Display for SftpLogin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(user) = &self.user {
+            write!(f, "{user}@")?;
+        }
+        f.write_str(&self.host)?;
+        self.port.map_or(Ok(()), |port| write!(f, ":{port}"))
+    }
+}
+
 impl StoreLocation {
     /// Parses the location of a store. A relative directory is resolved against `base`.
     ///
     /// # Errors
-    /// The text is not a valid location, or contains a user name or password. The message never repeats a password.
+    /// The text is not a valid location, or contains credentials. The message never repeats a password.
     pub fn parse(text: &str, base: &Path) -> Result<Self, String> {
         if !text.contains("://") {
             return match text.trim() {
@@ -40,9 +58,11 @@ impl StoreLocation {
         }
 
         let url = Url::parse(text).map_err(|why| format!("the store URL is invalid: {why}"))?;
-        if url.password().is_some() || !url.username().is_empty() {
+        let user = (!url.username().is_empty()).then(|| url.username().replace("%40", "@"));
+        // The user of a bucket's URL would be an access key.
+        if url.password().is_some() || user.is_some() && url.scheme() != "sftp" {
             return Err(
-                "a store URL must not contain a user name or password: it is shown in lists and logs"
+                "a store URL must not contain a key or password: it is shown in lists and logs"
                     .to_owned(),
             );
         }
@@ -76,7 +96,11 @@ impl StoreLocation {
                 settings,
             }),
             "sftp" => Ok(Self::Sftp {
-                host,
+                login: SftpLogin {
+                    host,
+                    user,
+                    port: url.port(),
+                },
                 path: match url.path().strip_prefix("/~/") {
                     Some("") => ".".to_owned(),
                     Some(below) => below.trim_end_matches('/').to_owned(),
@@ -94,8 +118,10 @@ impl fmt::Display for StoreLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Directory(path) => path.display().fmt(f),
-            Self::Sftp { host, path } if path.starts_with('/') => write!(f, "sftp://{host}{path}"),
-            Self::Sftp { host, path } => write!(f, "sftp://{host}/~/{path}"),
+            Self::Sftp { login, path } if path.starts_with('/') => {
+                write!(f, "sftp://{login}{path}")
+            }
+            Self::Sftp { login, path } => write!(f, "sftp://{login}/~/{path}"),
             Self::S3 { bucket, prefix, .. } if prefix.is_empty() => write!(f, "s3://{bucket}"),
             Self::S3 { bucket, prefix, .. } => write!(f, "s3://{bucket}/{prefix}"),
         }
@@ -118,6 +144,7 @@ mod tests {
             ("sftp://Backup_1/srv/sets/", "sftp://Backup_1/srv/sets"),
             ("sftp://box/~/sets", "sftp://box/~/sets"),
             ("sftp://box", "sftp://box/"),
+            ("sftp://a@b.org@box:23/~/", "sftp://a@b.org@box:23/~/."),
             ("s3://sets", "s3://sets"),
             (
                 "s3://sets/prod/a/?region=eu-1&endpoint=https://minio:9000",
@@ -139,6 +166,8 @@ mod tests {
             ("s3://b?secret=x", "'secret' is not a bucket setting"),
             ("sftp://h/x?a=b", "takes no settings"),
             ("ftp://h/x", "'ftp' is not a supported store type"),
+            ("sftp://me:hunter2@h/x", "must not contain"),
+            ("s3://hunter2@b", "must not contain"),
             ("s3://key:hunter2@b", "must not contain"),
         ] {
             let message = parse(text).expect_err(text);

@@ -14,7 +14,7 @@ mod time_limit;
 
 pub use copy::{CopyOutcome, copy};
 pub use directory::DirectoryStore;
-pub use location::StoreLocation;
+pub use location::{SftpLogin, StoreLocation};
 pub use mounts::MountRecord;
 pub use remote_sets::{check, contains, download, list_sets, manifest, remove, sync_verification};
 pub use repair::{repair, repair_manifest};
@@ -53,11 +53,6 @@ pub trait BackupStore: Send + Sync {
 
     /// Returns the store's directory, if it is on the controller.
     fn directory(&self) -> Option<&Path> {
-        None
-    }
-
-    /// Returns the store's host, if it is a host of the inventory.
-    fn host(&self) -> Option<&str> {
         None
     }
 

@@ -1,4 +1,4 @@
-//! A store on a host of the inventory, accessed by SFTP over kopsrun's own SSH connection.
+//! A store on another host, accessed by SFTP over kopsrun's own SSH connection.
 //!
 //! It uses SFTP instead of the agent, because backup accounts often have no shell, or are on appliances.
 
@@ -209,10 +209,6 @@ fn none_if_missing<T>(result: Result<T, Error>, path: &str) -> io::Result<Option
 impl BackupStore for SftpStore {
     fn name(&self) -> &str {
         &self.name
-    }
-
-    fn host(&self) -> Option<&str> {
-        Some(self.link.name())
     }
 
     fn disconnect(&self) {

@@ -169,10 +169,6 @@ impl BackupStore for LimitedStore {
         self.store.directory()
     }
 
-    fn host(&self) -> Option<&str> {
-        self.store.host()
-    }
-
     fn list<'a>(&'a self, set: Option<&'a str>) -> BoxFuture<'a, io::Result<Vec<StoredObject>>> {
         let seconds = set.map_or(LONGEST_SECONDS, |_| ANSWER_SECONDS);
         Box::pin(self.limit_call(seconds, self.store.list(set)))

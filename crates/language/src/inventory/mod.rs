@@ -76,6 +76,8 @@ pub struct Inventory {
     beside_playbook: Option<VarFiles>,
     settings: Arc<InventorySettings>,
     depths: HashMap<InventoryName, usize>,
+    /// See [`Self::with_hidden_hosts`].
+    hidden: Vec<String>,
 }
 
 impl Inventory {
@@ -95,7 +97,8 @@ impl Inventory {
 
     /// The inventory as its sources are now. Hosts that were added to this one are not in it.
     pub fn reload(&self) -> Result<Inventory, Diagnostic> {
-        let inventory = Self::read(&self.sources, Arc::clone(&self.settings))?;
+        let mut inventory = Self::read(&self.sources, Arc::clone(&self.settings))?;
+        inventory.hidden.clone_from(&self.hidden);
         Ok(match &self.beside_playbook {
             Some(files) => inventory.with_playbook_dir(files.dir()),
             None => inventory,
@@ -289,7 +292,23 @@ impl Inventory {
 
     /// Hosts in the order of group `all`, in which Ansible runs them. The implicit localhost isn't among them.
     pub fn hosts(&self) -> Vec<HostName> {
-        self.graph.members("all").unwrap_or_default()
+        let mut hosts = self.graph.members("all").unwrap_or_default();
+        self.drop_hidden(&mut hosts);
+        hosts
+    }
+
+    /// The same inventory, in which [`Self::hosts`] and the pattern `all` leave out these hosts. Their names, their
+    /// other groups and their variables still work.
+    #[must_use]
+    pub fn with_hidden_hosts(&self, hidden: Vec<String>) -> Inventory {
+        Self {
+            hidden,
+            ..self.clone()
+        }
+    }
+
+    fn drop_hidden(&self, hosts: &mut Vec<HostName>) {
+        hosts.retain(|host| self.hidden.iter().all(|hidden| **hidden != **host));
     }
 
     /// The same in the order in which the sources name them first.
@@ -362,7 +381,11 @@ impl Inventory {
         limit: Option<&str>,
         unknown: UnknownNamePolicy,
     ) -> Result<HostSelection, Diagnostic> {
-        pattern::select(&self.graph, pattern, limit, unknown)
+        let mut selection = pattern::select(&self.graph, pattern, limit, unknown)?;
+        if pattern == "all" {
+            self.drop_hidden(&mut selection.hosts);
+        }
+        Ok(selection)
     }
 
     /// Up to three names of hosts that a wrong name may have meant.
