@@ -155,7 +155,9 @@ fn a_lost_cluster_comes_back_from_s3_on_other_machines() {
     };
     let with_store = |words: &[&str]| -> FinishedCommand {
         let mut command = lab.command(&[words, &["--passphrase-file", "passphrase"]].concat());
-        finish(command.envs(server.environment()))
+        // The proxy is only for AWS's logins, and must not get the cluster's traffic.
+        let variables = server.environment().into_iter();
+        finish(command.envs(variables.filter(|(name, _)| name.starts_with("AWS_"))))
     };
     lab.write("passphrase", "kept in the safe\n");
     set_endpoint("10.99.0.11");

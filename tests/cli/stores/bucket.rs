@@ -1,29 +1,25 @@
-//! A server of S3 with TLS, users and policies (moto, from PyPI), and a network before it that can be slow or break.
+//! A server of S3 with TLS, users and policies (SeaweedFS, which `make setup` installs; see `buckets.py`), and a network before it that can be slow or break.
 
 use crate::oracle;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use serde_json::Value;
 use std::ffi::OsString;
 use std::fs;
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub struct BucketServer {
     child: Child,
     dir: tempfile::TempDir,
     python: PathBuf,
     port: u16,
-}
-
-/// A port that was free a moment ago.
-fn free() -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    listener.local_addr().expect("an address").port()
+    /// The port that plays AWS's services for logins.
+    logins_port: u16,
 }
 
 impl BucketServer {
@@ -37,44 +33,31 @@ impl BucketServer {
         let python = oracle::python_with(include_str!("requirements.txt"));
         let dir = tempfile::tempdir().expect("a directory");
         certificate(dir.path());
-        let port = free();
-        let log = fs::File::create(dir.path().join("log")).expect("a file");
-        let child = launch(&python.with_file_name("moto_server"))
-            .args(["-H", "127.0.0.1", "-p", &port.to_string()])
-            .args(["-s", "-c", "server.pem", "-k", "server.key"])
+        let log = dir.path().join("log");
+        let mut child = launch(&python)
+            .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cli/stores/buckets.py"))
             .current_dir(dir.path())
-            .stdout(Stdio::null())
-            .stderr(log)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(fs::File::create(&log).expect("a file"))
             .spawn()
-            .expect("moto starts");
-        let server = Self {
+            .expect("python");
+
+        let mut ports = String::new();
+        let mut output = BufReader::new(child.stdout.take().expect("a pipe"));
+        output.read_line(&mut ports).expect("read");
+        let mut ports = ports.split_whitespace().flat_map(str::parse);
+        let mut next_port = || {
+            let port = ports.next();
+            port.unwrap_or_else(|| panic!("no server: {}", fs::read_to_string(&log).expect("a log")))
+        };
+        Self {
             child,
             dir,
             python,
-            port,
-        };
-        let begin = Instant::now();
-        loop {
-            let log = fs::read_to_string(server.dir.path().join("log")).unwrap_or_default();
-            if log.contains("Running on") {
-                break;
-            }
-            assert!(
-                begin.elapsed() < Duration::from_secs(120),
-                "no server: {log}"
-            );
-            std::thread::sleep(Duration::from_millis(50));
+            port: next_port(),
+            logins_port: next_port(),
         }
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cli/stores/buckets.py");
-        let users = launch(&server.python)
-            .args(["-W", "ignore"])
-            .arg(script)
-            .arg(server.url(port))
-            .output()
-            .expect("python");
-        assert!(users.status.success(), "{users:?}");
-        fs::write(server.credentials(), users.stdout).expect("written");
-        server
     }
 
     pub fn url(&self, port: u16) -> String {
@@ -94,9 +77,15 @@ impl BucketServer {
         )
     }
 
-    /// The variables with which kopsrun trusts the server and finds its users.
+    /// The variables with which kopsrun trusts the server and finds its users. What is meant for AWS comes to the server too.
     pub fn environment(&self) -> Vec<(&'static str, OsString)> {
+        let logins = OsString::from(format!("http://127.0.0.1:{}", self.logins_port));
         vec![
+            ("HTTP_PROXY", logins.clone()),
+            ("HTTPS_PROXY", logins.clone()),
+            ("NO_PROXY", "localhost,127.0.0.1".into()),
+            ("AWS_METADATA_ENDPOINT", logins.clone()),
+            ("AWS_EC2_METADATA_SERVICE_ENDPOINT", logins),
             ("AWS_CA_BUNDLE", self.authority().into()),
             ("AWS_SHARED_CREDENTIALS_FILE", self.credentials().into()),
         ]
@@ -174,12 +163,12 @@ fn pass(mut from: TcpStream, mut to: TcpStream, mut limit: usize, pause: Duratio
 
 impl Drop for BucketServer {
     fn drop(&mut self) {
-        drop(self.child.kill());
+        // This closes its input, and it then ends SeaweedFS.
         drop(self.child.wait());
     }
 }
 
-/// An authority, and a certificate of it for localhost.
+/// An authority, and a certificate of it for localhost and for the services that the server plays.
 fn certificate(dir: &Path) {
     let authority = KeyPair::generate().expect("a key");
     let mut params = CertificateParams::new(Vec::new()).expect("no names");
@@ -191,7 +180,8 @@ fn certificate(dir: &Path) {
     fs::write(dir.join("ca.pem"), ca.pem()).expect("written");
     let key = KeyPair::generate().expect("a key");
     let issuer = Issuer::new(params, authority);
-    let leaf = CertificateParams::new(vec!["localhost".to_owned()]).expect("a name");
+    let names = ["localhost", "sts.eu-west-1.amazonaws.com", "portal.sso.eu-west-1.amazonaws.com"];
+    let leaf = CertificateParams::new(names.map(str::to_owned)).expect("a name");
     let leaf = leaf.signed_by(&key, &issuer).expect("signed");
     fs::write(dir.join("server.pem"), leaf.pem()).expect("written");
     fs::write(dir.join("server.key"), key.serialize_pem()).expect("written");
