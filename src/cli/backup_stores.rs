@@ -6,8 +6,8 @@ use super::failure::{CliFailure, ExitKind};
 use super::operation_args::OperationArgs;
 use super::stderr_progress::StderrProgress;
 use crate::backup::store::{
-    BackupStore, BucketSettings, DirectoryStore, MountRecord, S3Store, SftpLogin, SftpStore,
-    StoreLocation,
+    AwsSources, BackupStore, BucketSettings, DirectoryStore, MountRecord, S3Store, SftpLogin,
+    SftpStore, StoreLocation,
 };
 use crate::connection::{ConnectionPool, ConnectionTarget, HostLink};
 use crate::language::inventory::Inventory;
@@ -15,8 +15,7 @@ use crate::language::value::Value;
 use crate::step_engine::cluster_site::BackupLocations;
 use crate::step_engine::{OperationError, groups};
 use crate::tools::backup::backup_locations;
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 /// The variable of the group `all` that names one store or a list of stores.
@@ -50,13 +49,16 @@ pub(crate) fn open(
                 prefix,
                 settings,
             } => {
-                let settings = aws(&settings, context);
-                let bucket = settings.map(|(settings, authorities)| BucketSettings {
+                let sources = AwsSources {
+                    in_url: settings,
+                    environment: Arc::clone(&context.environment),
+                    home: context.home.clone(),
+                };
+                let bucket = BucketSettings {
                     bucket,
                     prefix,
-                    settings,
-                    authorities,
-                });
+                    sources,
+                };
                 Box::new(S3Store::new(name, bucket))
             }
         };
@@ -172,119 +174,4 @@ impl OperationArgs {
             stores: open(&self.stores, &reach, context)?,
         })
     }
-}
-
-/// The S3 settings by lowercase variable name, and the content of the CA bundle if one is set.
-type AwsSettings = (BTreeMap<String, String>, Option<Vec<u8>>);
-
-/// The settings with which a profile gets its credentials in another way than from its own keys.
-const OTHER_LOGINS: [&str; 5] = [
-    "role_arn",
-    "sso_session",
-    "sso_start_url",
-    "login_session",
-    "credential_process",
-];
-
-/// Finds the S3 settings as the AWS tools do: in the environment, then in the files in `~/.aws`.
-/// A profile, region or endpoint in the store's name (`named`) takes precedence.
-fn aws(named: &BTreeMap<String, String>, context: &CommandContext) -> Result<AwsSettings, String> {
-    let environment = context.environment.iter();
-    let mut settings: BTreeMap<String, String> = environment
-        .filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty())
-        .map(|(name, value)| (name.to_ascii_lowercase(), value.clone()))
-        .collect();
-
-    let profile = named.get("profile").map(String::as_str);
-    let asked = profile.or_else(|| context.variable("AWS_PROFILE"));
-    let files = profile_of(asked.unwrap_or("default"), context)?;
-    if let Some(name) = asked
-        && files.is_empty()
-    {
-        return Err(format!(
-            "there is no profile '{name}' in the AWS config or credentials file"
-        ));
-    }
-
-    if profile.is_some() || !settings.contains_key("aws_access_key_id") {
-        for name in ["access_key_id", "secret_access_key", "session_token"] {
-            settings.remove(&format!("aws_{name}"));
-        }
-    }
-    let has_keys = settings.contains_key("aws_access_key_id");
-    let has_role = asked.is_none() && settings.contains_key("aws_web_identity_token_file");
-    let mut logins = OTHER_LOGINS.into_iter();
-    // Without this refusal, the machine's own role would take the profile's place.
-    if let Some(login) = logins.find(|name| files.contains_key(&format!("aws_{name}")))
-        && !has_keys
-        && !has_role
-    {
-        return Err(format!(
-            "the AWS profile '{}' logs in with `{login}`, which kopsrun doesn't support; name no profile in the store's address, and give its keys in the environment: aws configure export-credentials --format env",
-            asked.unwrap_or("default")
-        ));
-    }
-    for (name, value) in files {
-        // Don't mix credentials from the environment and from the files: they would not match.
-        let is_secret = name.contains("key") || name.contains("token");
-        if !(is_secret && has_keys) {
-            settings.entry(name).or_insert(value);
-        }
-    }
-
-    for (name, setting) in [
-        ("region", "aws_region"),
-        ("endpoint", "aws_endpoint_url_s3"),
-    ] {
-        if let Some(value) = named.get(name) {
-            settings.insert(setting.to_owned(), value.clone());
-        }
-    }
-
-    let authorities = settings.get("aws_ca_bundle").map(|file| {
-        std::fs::read(context.path(Path::new(file))).map_err(|why| format!("{file}: {why}"))
-    });
-    Ok((settings, authorities.transpose()?))
-}
-
-/// Reads the settings of `profile` from the AWS credentials and config files. The keys are the
-/// lowercase names of the corresponding environment variables.
-fn profile_of(profile: &str, context: &CommandContext) -> Result<BTreeMap<String, String>, String> {
-    const KNOWN: [&str; 6] = [
-        "aws_access_key_id",
-        "aws_secret_access_key",
-        "aws_session_token",
-        "region",
-        "endpoint_url",
-        "ca_bundle",
-    ];
-
-    let mut found = BTreeMap::new();
-    for (variable, usual) in [
-        ("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials"),
-        ("AWS_CONFIG_FILE", ".aws/config"),
-    ] {
-        let named = context.variable(variable).map(PathBuf::from);
-        let path = named.unwrap_or_else(|| context.home.join(usual));
-        let text = match std::fs::read_to_string(&path) {
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => continue,
-            text => text.map_err(|why| format!("{}: {why}", path.display()))?,
-        };
-
-        let entries = super::config::ini::parse(&text, &path)
-            .map_err(|fault| format!("{}: {}", path.display(), fault.message))?;
-        for entry in entries {
-            let section = entry.section.strip_prefix("profile ");
-            if section.unwrap_or(&entry.section).trim() == profile
-                && KNOWN
-                    .iter()
-                    .chain(&OTHER_LOGINS)
-                    .any(|name| entry.key == *name)
-            {
-                let name = entry.key.trim_start_matches("aws_");
-                found.entry(format!("aws_{name}")).or_insert(entry.value);
-            }
-        }
-    }
-    Ok(found)
 }

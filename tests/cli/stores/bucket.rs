@@ -49,7 +49,9 @@ impl BucketServer {
         let mut ports = ports.split_whitespace().flat_map(str::parse);
         let mut next_port = || {
             let port = ports.next();
-            port.unwrap_or_else(|| panic!("no server: {}", fs::read_to_string(&log).expect("a log")))
+            port.unwrap_or_else(|| {
+                panic!("no server: {}", fs::read_to_string(&log).expect("a log"))
+            })
         };
         Self {
             child,
@@ -180,7 +182,11 @@ fn certificate(dir: &Path) {
     fs::write(dir.join("ca.pem"), ca.pem()).expect("written");
     let key = KeyPair::generate().expect("a key");
     let issuer = Issuer::new(params, authority);
-    let names = ["localhost", "sts.eu-west-1.amazonaws.com", "portal.sso.eu-west-1.amazonaws.com"];
+    let names = [
+        "localhost",
+        "sts.eu-west-1.amazonaws.com",
+        "portal.sso.eu-west-1.amazonaws.com",
+    ];
     let leaf = CertificateParams::new(names.map(str::to_owned)).expect("a name");
     let leaf = leaf.signed_by(&key, &issuer).expect("signed");
     fs::write(dir.join("server.pem"), leaf.pem()).expect("written");

@@ -184,6 +184,7 @@ fn buckets_hold_copies_that_are_proven() {
     let here = BackupController::new(&server);
     here.make(SET, 12, json!({}));
     what_is_wrong_is_told_by_its_name(&here, &server);
+    a_profile_logs_in_or_is_refused_by_its_name(&server);
     a_copy_comes_back_on_another_controller(&here, &server);
     a_forged_set_is_not_taken(&here, &server);
     damaged_copies_are_found_and_mended(&here, &server);
@@ -242,12 +243,7 @@ fn what_is_wrong_is_told_by_its_name(here: &BackupController, server: &BucketSer
     );
     let id = users.lines().nth(1).expect("an id").to_owned();
     users.push_str(&format!("[liar]\n{id}\naws_secret_access_key = hunter2\n"));
-    users.push_str("[admin]\nrole_arn = arn:aws:iam::1:role/admin\nsource_profile = owner\n");
     fs::write(server.credentials(), users).expect("written");
-    copy(
-        &server.store("sets", "admin"),
-        &["'admin' logs in with `role_arn`"],
-    );
     copy(
         &server.store("sets", "stranger"),
         &["InvalidAccessKeyId", "~/.aws/credentials"],
@@ -272,6 +268,49 @@ fn what_is_wrong_is_told_by_its_name(here: &BackupController, server: &BucketSer
         &["not a supported store type"],
     );
     assert!(server.objects("sets").is_empty());
+}
+
+fn a_profile_logs_in_or_is_refused_by_its_name(server: &BucketServer) {
+    let here = BackupController::new(server);
+    let write = |file: &str, text: &str| {
+        let path = here.home.path().join(file);
+        fs::create_dir_all(path.parent().expect("a parent")).expect("made");
+        fs::write(path, text).expect("written");
+    };
+    let sso = "sso_region = eu-west-1\nsso_account_id = 123456789012\nsso_role_name = admin\nsso_start_url";
+    let role =
+        "region = eu-west-1\nsource_profile = writer\nrole_arn = arn:aws:iam::123456789012:role";
+    write(
+        ".aws/config",
+        &format!(
+            "[profile process]\ncredential_process = cat keys\n[profile broken]\ncredential_process = false\n\
+            [profile role]\n{role}/admin\n[profile denied]\n{role}/other\n\
+            [profile sso]\n{sso} = in\n[profile expired]\n{sso} = out\n\
+            [profile bare]\nregion = eu-1\n[profile half]\naws_access_key_id = owner\n"
+        ),
+    );
+    let keys =
+        json!({ "Version": 1, "AccessKeyId": "owner", "SecretAccessKey": "secret-of-owner" });
+    write("keys", &keys.to_string());
+    let token = json!({ "accessToken": "valid", "expiresAt": "2099-01-01T00:00:00Z" });
+    let name = hex::encode(sha1::Sha1::digest("in"));
+    write(&format!(".aws/sso/cache/{name}.json"), &token.to_string());
+
+    let list = |profile: &str, code: i32, wanted: &str| {
+        let store = server.store("sets", profile).replace("region=eu-1&", "");
+        here.says(
+            &["list", "--store", &store.replace("profile=&", "")],
+            code,
+            &[wanted],
+        );
+    };
+    // Without a profile, the machine's own role counts.
+    for profile in ["process", "role", "sso", ""] {
+        list(profile, 0, "no backup sets yet");
+    }
+    for profile in ["broken", "denied", "expired", "bare", "half"] {
+        list(profile, 2, &format!("profile '{profile}'"));
+    }
 }
 
 fn a_copy_comes_back_on_another_controller(here: &BackupController, server: &BucketServer) {

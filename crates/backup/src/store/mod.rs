@@ -1,6 +1,7 @@
 //! Stores keep copies of backup sets. A store has one folder for each set, like the local directory
 //! of sets, so it can also be used as such a directory.
 
+mod aws_profile;
 mod copy;
 mod directory;
 mod location;
@@ -12,6 +13,7 @@ mod s3;
 mod sftp;
 mod time_limit;
 
+pub use aws_profile::AwsSources;
 pub use copy::{CopyOutcome, copy};
 pub use directory::DirectoryStore;
 pub use location::{SftpLogin, StoreLocation};

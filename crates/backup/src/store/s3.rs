@@ -1,5 +1,6 @@
 //! A store in an S3 or S3-compatible bucket.
 
+use super::aws_profile::{AwsAccess, AwsSources};
 use super::time_limit::LONGEST_SECONDS;
 use super::{BackupStore, StoreReader, StoredObject, TransferBegun};
 use futures::future::BoxFuture;
@@ -10,11 +11,10 @@ use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
 use object_store::{Certificate, ClientOptions, ObjectStore, ObjectStoreExt, RetryConfig};
-use std::collections::BTreeMap;
 use std::io;
-use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::sync::OnceCell;
 use tokio_util::io::StreamReader;
 
 /// The smallest part size that S3 accepts. With small parts, a retry on a slow connection is cheap.
@@ -28,45 +28,34 @@ const AT_ONCE: usize = 4;
 const MAX_RETRIES: usize = 10;
 
 /// The name of a bucket, and the settings for connecting to it.
-#[derive(Clone, Default)]
 pub struct BucketSettings {
     pub bucket: String,
     pub prefix: String,
-    /// The `aws_…` settings by name, as AWS tools read them from the environment and from files.
-    pub settings: BTreeMap<String, String>,
-    /// A PEM bundle of CAs that are trusted in addition to the controller's.
-    pub authorities: Option<Vec<u8>>,
+    pub sources: AwsSources,
 }
 
 pub struct S3Store {
     name: String,
-    /// The settings, or the reason why they are invalid. That error is reported only on first use.
-    bucket: Result<BucketSettings, String>,
-    client: OnceLock<AmazonS3>,
+    bucket: BucketSettings,
+    client: OnceCell<AmazonS3>,
 }
 
 impl S3Store {
-    pub fn new(name: String, bucket: Result<BucketSettings, String>) -> Self {
+    pub fn new(name: String, bucket: BucketSettings) -> Self {
         Self {
             name,
             bucket,
-            client: OnceLock::new(),
+            client: OnceCell::new(),
         }
     }
 
-    /// Returns the client and the settings. The client is created on first use.
-    fn client(&self) -> io::Result<(&AmazonS3, &BucketSettings)> {
-        let bucket = self.bucket.as_ref();
-        let bucket =
-            bucket.map_err(|why| io::Error::new(io::ErrorKind::InvalidInput, why.as_str()))?;
-        if self.client.get().is_none() {
-            let client = build(bucket).map_err(server_error)?;
-            let _another_was_first = self.client.set(client);
-        }
-        match self.client.get() {
-            Some(client) => Ok((client, bucket)),
-            None => Err(io::ErrorKind::NotFound.into()),
-        }
+    /// Returns the client. It is created on first use, so only then are wrong settings reported.
+    async fn client(&self) -> io::Result<&AmazonS3> {
+        let create = || async {
+            let access = self.bucket.sources.resolve_access().await?;
+            build(&self.bucket.bucket, access).map_err(server_error)
+        };
+        self.client.get_or_try_init(create).await
     }
 
     /// Uploads one object: in a single request if it fits into one part, or else in several parts.
@@ -77,7 +66,7 @@ impl S3Store {
         size: u64,
         begun: &TransferBegun<'_>,
     ) -> io::Result<()> {
-        let (client, _) = self.client()?;
+        let client = self.client().await?;
         let part = MIN_PART_BYTES.max(size.div_ceil(MAX_PARTS));
         if size <= part {
             let mut content = Vec::new();
@@ -131,7 +120,7 @@ async fn upload_parts(
     Ok(sent)
 }
 
-fn build(bucket: &BucketSettings) -> object_store::Result<AmazonS3> {
+fn build(bucket: &str, access: AwsAccess) -> object_store::Result<AmazonS3> {
     // This fails only if a provider is installed already, and ring is the only one in the program.
     let _set_before = kopsrun_cluster::pki::tls_provider().install_default();
 
@@ -145,7 +134,7 @@ fn build(bucket: &BucketSettings) -> object_store::Result<AmazonS3> {
     let mut client = ClientOptions::new()
         .with_timeout_disabled()
         .with_default_headers(headers);
-    for authority in bucket.authorities.iter() {
+    for authority in access.authorities.iter() {
         for certificate in Certificate::from_pem_bundle(authority)? {
             client = client.with_root_certificate(certificate);
         }
@@ -153,7 +142,7 @@ fn build(bucket: &BucketSettings) -> object_store::Result<AmazonS3> {
     // Plain HTTP is allowed only if the operator has configured such an endpoint.
     let plain =
         |(name, url): (&String, &String)| name.contains("endpoint") && url.starts_with("http://");
-    client = client.with_allow_http(bucket.settings.iter().any(plain));
+    client = client.with_allow_http(access.settings.iter().any(plain));
 
     let retry = RetryConfig {
         max_retries: MAX_RETRIES,
@@ -166,13 +155,16 @@ fn build(bucket: &BucketSettings) -> object_store::Result<AmazonS3> {
         .with_checksum_algorithm(Checksum::SHA256)
         // Not every server supports bulk deletion, and single requests show which file was refused.
         .with_disable_bulk_delete(true);
-    for (name, value) in &bucket.settings {
+    for (name, value) in &access.settings {
         // Unknown settings are meant for other AWS programs.
         if let Ok(key) = name.parse::<AmazonS3ConfigKey>() {
             builder = builder.with_config(key, value);
         }
     }
-    builder.with_bucket_name(&bucket.bucket).build()
+    if let Some(login) = access.login {
+        builder = builder.with_credentials(login);
+    }
+    builder.with_bucket_name(bucket).build()
 }
 
 /// Converts an S3 error to an I/O error. From an XML response it keeps only the code and the
@@ -230,10 +222,10 @@ impl BackupStore for S3Store {
 
     fn list<'a>(&'a self, set: Option<&'a str>) -> BoxFuture<'a, io::Result<Vec<StoredObject>>> {
         Box::pin(async move {
-            let (client, bucket) = self.client()?;
-            let below = bucket.object_path(set.unwrap_or_default(), "");
+            let client = self.client().await?;
+            let below = self.bucket.object_path(set.unwrap_or_default(), "");
             let objects = client.list(Some(&below)).map_err(server_error);
-            let root = bucket.object_path("", "");
+            let root = self.bucket.object_path("", "");
             objects
                 .try_filter_map(|object| {
                     let parts: Option<Vec<String>> = object
@@ -258,10 +250,10 @@ impl BackupStore for S3Store {
 
     fn read<'a>(&'a self, set: &'a str, file: &'a str) -> BoxFuture<'a, io::Result<StoreReader>> {
         Box::pin(async move {
-            let (client, bucket) = self.client()?;
+            let client = self.client().await?;
             // The client resumes the download if the connection breaks.
             let got = client
-                .get(&bucket.object_path(set, file))
+                .get(&self.bucket.object_path(set, file))
                 .await
                 .map_err(server_error)?;
             Ok(Box::new(StreamReader::new(got.into_stream().map_err(server_error))) as StoreReader)
@@ -277,16 +269,15 @@ impl BackupStore for S3Store {
         begun: &'a TransferBegun<'a>,
     ) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
-            let (_, bucket) = self.client()?;
-            self.put(&bucket.object_path(set, file), from, size, begun)
+            self.put(&self.bucket.object_path(set, file), from, size, begun)
                 .await
         })
     }
 
     fn remove<'a>(&'a self, set: &'a str, file: &'a str) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
-            let (client, bucket) = self.client()?;
-            match client.delete(&bucket.object_path(set, file)).await {
+            let client = self.client().await?;
+            match client.delete(&self.bucket.object_path(set, file)).await {
                 Err(object_store::Error::NotFound { .. }) => Ok(()),
                 result => result.map_err(server_error),
             }
@@ -300,8 +291,8 @@ impl BackupStore for S3Store {
         transfer: &'a str,
     ) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
-            let (client, bucket) = self.client()?;
-            let at = bucket.object_path(set, file);
+            let client = self.client().await?;
+            let at = self.bucket.object_path(set, file);
             let transfer = transfer.to_owned();
             match client.abort_multipart(&at, &transfer).await {
                 Err(object_store::Error::NotFound { .. }) => Ok(()),
