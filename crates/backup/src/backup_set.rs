@@ -46,31 +46,14 @@ impl IncompleteSet {
         kind: &str,
         taken: Timestamp,
     ) -> Result<Self, BackupError> {
-        private_dir(&directory.path)?;
-        let root = prepare_private(directory)?;
-
-        let name = format!("{kind}-{}", taken.strftime("%Y%m%d-%H%M%S"));
-        let mut count = 1;
-        loop {
-            // Two backups may begin in one second.
-            let set = match count {
-                1 => name.clone(),
-                _ => format!("{name}-{count}"),
-            };
-            count += 1;
-            let part = root.entry(format!(".{set}.part"));
-            if directory.path.entry(&set).exists() {
-                continue;
-            }
-            match DirBuilder::new().mode(0o700).create(&part) {
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-                Err(error) => return Err(BackupError::io(&part)(error)),
-                Ok(()) => return Self::lock_directory(set, directory, part),
-            }
-        }
+        // Clusters that share a store often have one schedule, so the second alone is not unique.
+        // `taken` may be a file's time, without a fraction.
+        let moment = Timestamp::new(taken.as_second(), Timestamp::now().subsec_nanosecond());
+        let id = kopsrun_journal::new_id(moment.unwrap_or(taken));
+        Self::with_name(directory, &format!("{kind}-{id}"))
     }
 
-    /// Starts a set that already has a name, because it is downloaded from a store.
+    /// Starts a set that already has a name, such as one that is downloaded from a store.
     pub(super) fn with_name(directory: &SetDirectory, set: &str) -> Result<Self, BackupError> {
         private_dir(&directory.path)?;
         let part = prepare_private(directory)?.entry(format!(".{set}.part"));
@@ -78,18 +61,11 @@ impl IncompleteSet {
             .mode(0o700)
             .create(&part)
             .map_err(BackupError::io(&part))?;
-        Self::lock_directory(set.to_owned(), directory, part)
-    }
 
-    fn lock_directory(
-        set: String,
-        directory: &SetDirectory,
-        part: PathBuf,
-    ) -> Result<Self, BackupError> {
         let lock = File::open(&part).map_err(BackupError::io(&part))?;
         lock.lock().map_err(BackupError::io(&part))?;
         Ok(Self {
-            set,
+            set: set.to_owned(),
             directory: directory.clone(),
             part,
             _lock: lock,
@@ -214,6 +190,22 @@ impl Drop for IncompleteSet {
     }
 }
 
+/// Returns true if `dir` has room for the manifests of a store.
+fn has_room(dir: &Path) -> bool {
+    const NEEDED_BYTES: u64 = 32 << 20;
+    // The free space says nothing of quotas and inodes.
+    let written = tempfile::tempfile_in(dir).and_then(|mut file| io::Write::write(&mut file, b"x"));
+    written.is_ok() && measure_free_space(dir).is_none_or(|free| free >= NEEDED_BYTES)
+}
+
+/// Returns the free bytes of the file system of `dir`, or `None` if they are unknown.
+pub(super) fn measure_free_space(dir: &Path) -> Option<u64> {
+    let space = rustix::fs::statvfs(dir).ok()?;
+    Some(space.f_bavail.saturating_mul(space.f_frsize))
+}
+
+pub(super) const SHARED_MEMORY: &str = "/dev/shm";
+
 /// A private temporary directory. It is removed on drop, or after a kill by the next backup.
 /// Secrets belong in a [`crate::PlainFile`].
 #[derive(Debug)]
@@ -223,12 +215,30 @@ pub struct UnpackDirectory {
 }
 
 impl UnpackDirectory {
-    /// Creates the directory in the state directory.
+    /// Creates a directory for the manifests of a store. It is in the state directory, or in memory
+    /// if that is full: a full controller must still find its sets, and prune them.
     ///
     /// # Errors
     /// The directory can't be created or locked.
     pub fn new(directory: &SetDirectory) -> Result<Self, BackupError> {
+        if !prepare_private(directory).is_ok_and(has_room)
+            && let Some(in_memory) = Self::create_in_memory(".kopsrun-open-")
+        {
+            return Ok(in_memory);
+        }
+        Self::create_on_disk(directory)
+    }
+
+    pub(super) fn create_on_disk(directory: &SetDirectory) -> Result<Self, BackupError> {
         Self::create_in(prepare_private(directory)?, ".open-")
+    }
+
+    /// Creates the directory in shared memory. Returns `None` if that fails.
+    pub(super) fn create_in_memory(prefix: &str) -> Option<Self> {
+        let root = Path::new(SHARED_MEMORY);
+        // Another user's directory with this prefix can't be removed.
+        let _best_effort = remove_unlocked(root, prefix);
+        Self::create_in(root, prefix).ok()
     }
 
     pub(super) fn create_in(root: &Path, prefix: &str) -> Result<Self, BackupError> {

@@ -120,7 +120,7 @@ pub fn shorten_line(line: &str) -> String {
 
 /// `20261120-224000-x7k2`: sorts by time, short enough to type. The last part is the fraction of the
 /// second, so runs that follow each other can't get the same id, as random letters could.
-pub(super) fn new_id(now: Timestamp) -> String {
+pub fn new_id(now: Timestamp) -> String {
     // Without letters and digits that look alike.
     const LETTERS: &[u8] = b"23456789abcdefghjkmnpqrstuvwxyz";
     let base = LETTERS.len();
@@ -195,6 +195,18 @@ impl RecordedRun {
             .recursive(false)
             .create(&dir)
             .map_err(RunError::io(&dir))?;
+
+        // A directory without a whole record would be listed as a damaged run.
+        Self::begin_in(root, dir.clone(), meta, observer)
+            .inspect_err(|_| drop(fs::remove_dir_all(&dir)))
+    }
+
+    fn begin_in(
+        root: &Path,
+        dir: PathBuf,
+        meta: RunMeta,
+        observer: Option<EventObserver>,
+    ) -> Result<Self, RunError> {
         let path = dir.join("meta.json");
         write_whole(&path, &serde_json::to_vec_pretty(&meta).unwrap_or_default())
             .map_err(RunError::io(&path))?;

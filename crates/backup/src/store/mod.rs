@@ -1,27 +1,33 @@
 //! Stores keep copies of backup sets. A store has one folder for each set, like the local directory
 //! of sets, so it can also be used as such a directory.
 
+mod aws_profile;
 mod copy;
 mod directory;
 mod download;
 mod listing;
 mod location;
+mod mounts;
 mod pending_transfer;
 mod remote_sets;
 mod repair;
 mod s3;
 mod sftp;
+mod time_limit;
 mod uncopied;
 
+pub use aws_profile::AwsSources;
 pub use copy::{CopyOutcome, copy};
 pub use directory::DirectoryStore;
 pub use download::download;
 pub use listing::{ListingDepth, list_controller_sets, list_sets};
-pub use location::StoreLocation;
+pub use location::{SftpLogin, StoreLocation};
+pub use mounts::MountRecord;
 pub use remote_sets::{check, contains, manifest, remove, sync_verification};
 pub use repair::{repair, repair_manifest};
 pub use s3::{BucketSettings, S3Store};
 pub use sftp::SftpStore;
+pub use time_limit::StoreWatches;
 pub use uncopied::{UncopiedSet, UncopiedSets};
 
 use crate::backup_set::is_named_like_set;
@@ -47,6 +53,8 @@ pub struct StoredObject {
 pub type TransferBegun<'a> = dyn Fn(&str) -> io::Result<()> + Send + Sync + 'a;
 
 /// A store for copies of backup sets. Each file is written atomically.
+///
+/// A call never blocks its thread, and has no time limit of its own: [`StoreWatches`] adds that.
 pub trait BackupStore: Send + Sync {
     /// Returns the store's name as it was configured. It contains no secret.
     fn name(&self) -> &str;
@@ -56,10 +64,8 @@ pub trait BackupStore: Send + Sync {
         None
     }
 
-    /// Returns the store's host, if it is a host of the inventory.
-    fn host(&self) -> Option<&str> {
-        None
-    }
+    /// Drops the connection to a store that has hung. The next call makes a new one.
+    fn disconnect(&self) {}
 
     /// Lists the names of the store's folders, without looking into them.
     fn list_folders(&self) -> BoxFuture<'_, io::Result<Vec<String>>>;
