@@ -111,19 +111,16 @@ fn own_settings_come_back_only_from_a_set(cluster: &KubeCluster) {
     assert!(report.text().contains("run first: backup create"));
 
     // Another backup doesn't help while it leaves the node out.
-    lab.sh(
-        "node6",
-        "touch '/etc/systemd/system/kubelet.service.d/a\nb'",
-    );
+    lab.sh("node6", "systemctl stop ssh");
     lab.kopsrun(&["backup", "create", "--drill"])
         .says(2, &["PARTIAL", "was taken, but the backup is incomplete"]);
+    lab.sh("node6", "systemctl start ssh");
     let report = lab.kopsrun(&["doctor"]).text();
     assert!(
         report.contains("the last backup failed on this host"),
         "{report}"
     );
     assert!(!report.contains("run first"), "{report}");
-    lab.sh("node6", "rm /etc/systemd/system/kubelet.service.d/a?b");
 
     lab.succeed(&["backup", "create"]);
     assert_predicted(lab, "node6", "replace-node", "");

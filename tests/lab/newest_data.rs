@@ -2,6 +2,7 @@
 //! controller. Needs root and the lab.
 
 use crate::machines::{LOSE, TestLab, finish, wait_for};
+use std::fs;
 use std::time::Duration;
 
 const START: &str = "systemctl start --no-block etcd";
@@ -23,12 +24,9 @@ fn wait_until_serving(lab: &TestLab, host: &str) {
 fn fenced_members_that_come_back_dont_displace_the_recovered_data() {
     let lab = TestLab::with_etcd("return", "35");
     lab.etcdctl("node1", &["put", "a", "before"]);
-    crate::disasters::proven_set(&lab);
+    let set = crate::disasters::proven_set(&lab);
     for host in ["node2", "node3"] {
-        lab.sh(
-            host,
-            &format!("{STOP}; systemctl stop ssh.socket ssh || true"),
-        );
+        lab.sh(host, &format!("{STOP}; systemctl stop ssh"));
     }
     lab.kopsrun(&["recover", "--yes", "--fenced", "node2", "--fenced", "node3"]);
     lab.etcdctl("node1", &["put", "a", "after"]);
@@ -53,6 +51,9 @@ fn fenced_members_that_come_back_dont_displace_the_recovered_data() {
         .says(5, &["node1 has NEWER data", "recover --from node1"]);
     lab.kopsrun(&[&replace[..], &["--discard-data"]].concat())
         .says(0, &["LOST: the writes of another etcd cluster on node1"]);
+
+    lab.kopsrun(&["restore", "etcd", &set, "--rollback", "--plan"])
+        .says(0, &["LOST: the later writes on the disk of node1"]);
 
     lab.sh("node1", START);
     wait_until_serving(&lab, "node1");
@@ -107,4 +108,24 @@ fn a_recovery_that_waits_for_an_answer_keeps_others_out_and_looks_again() {
         .says(5, &["etcd has quorum again"]);
     assert_eq!(read_key(&lab, "node1", "a"), "newer");
     assert_eq!(lab.sh("node1", "cat /run/kopsrun-recovery.lock"), "");
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn a_controller_that_has_missed_a_restore_takes_the_later_set() {
+    let lab = TestLab::with_etcd("missed", "35");
+    lab.etcdctl("node1", &["put", "a", "old"]);
+    let set = crate::disasters::proven_set(&lab);
+    let memory = lab.state().join("backups/.seen.json");
+    let before = fs::read(&memory).expect("the known clusters");
+    lab.succeed(&["restore", "etcd", &set, "--rollback", "--yes"]);
+    lab.etcdctl("node1", &["put", "a", "new"]);
+    let later = crate::disasters::proven_set(&lab);
+
+    fs::write(&memory, before).expect("written");
+    for host in ["node1", "node2", "node3"] {
+        lab.sh(host, LOSE);
+    }
+    lab.kopsrun(&["recover", "--yes"]).says(0, &[&later]);
+    assert_eq!(read_key(&lab, "node1", "a"), "new");
 }

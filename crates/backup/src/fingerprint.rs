@@ -23,6 +23,9 @@ pub struct ClusterFingerprint {
     /// They are read from hosts. Backup sets don't have them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub ca_history: BTreeSet<String>,
+    /// The peer URLs of the etcd members. A manifest has them only in its snapshot's entry.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub peer_urls: BTreeSet<String>,
 }
 
 /// The result of comparing two fingerprints.
@@ -83,7 +86,8 @@ impl ClusterFingerprint {
     /// ids that the target had before restores.
     ///
     /// A different kube-system UID or a different CA means another cluster. Otherwise the UID or
-    /// the etcd cluster id must be equal.
+    /// the etcd cluster id must be equal, or else a CA and a member's address. Those outlast a restore,
+    /// also one that this controller has not seen.
     pub fn compare(&self, target: &Self, earlier: &BTreeSet<String>) -> FingerprintMatch {
         if let (Some(ours), Some(theirs)) = (&self.kube_system_uid, &target.kube_system_uid)
             && ours != theirs
@@ -109,7 +113,10 @@ impl ClusterFingerprint {
             self.kube_system_uid.is_some() && self.kube_system_uid == target.kube_system_uid;
         let known_id = self.etcd_cluster_id == target.etcd_cluster_id
             || earlier.contains(&self.etcd_cluster_id);
-        if same_uid || known_id {
+        let mut paths = self.authorities.keys();
+        let same_machines = !self.peer_urls.is_disjoint(&target.peer_urls)
+            && paths.any(|path| target.authorities.contains_key(path));
+        if same_uid || known_id || same_machines {
             FingerprintMatch::Same
         } else {
             FingerprintMatch::Other(format!(
@@ -170,8 +177,25 @@ mod tests {
                 .into_iter()
                 .collect(),
             kube_system_uid: uid.map(str::to_owned),
-            ca_history: BTreeSet::new(),
+            ..ClusterFingerprint::default()
         }
+    }
+
+    #[test]
+    fn without_a_uid_the_ca_and_an_address_outlast_a_restore() {
+        let at = |url: &str, print: ClusterFingerprint| ClusterFingerprint {
+            peer_urls: [url.to_owned()].into(),
+            ..print
+        };
+        let live = at("a", print("new", Some("ca"), None));
+        let is_same = |set: ClusterFingerprint| {
+            set.compare(&live, &BTreeSet::new()) == FingerprintMatch::Same
+        };
+
+        assert!(is_same(at("a", print("old", Some("ca"), None))));
+        assert!(!is_same(at("b", print("old", Some("ca"), None))));
+        assert!(!is_same(at("a", print("old", Some("other"), None))));
+        assert!(!is_same(at("a", print("old", None, None))));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use kopsrun_backup::snapshot::SnapshotMember;
 use kopsrun_backup::{
     BackupSet, ClusterFingerprint, FingerprintMatch, KnownCluster, KnownClusters,
 };
-use kopsrun_cluster::etcd::kube_object;
+use kopsrun_cluster::etcd::{etcd_settings, kube_object};
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::{ClusterView, EtcdCluster, ReleaseVersion, RemoteHost};
 use kopsrun_journal::{EventSink, RunSummary};
@@ -28,6 +28,7 @@ pub async fn live(etcd: &EtcdCluster, cluster_id: u64) -> ClusterFingerprint {
     let mut print = ClusterFingerprint {
         etcd_cluster_id: format!("{cluster_id:x}"),
         kube_system_uid: read_kube_system_uid(etcd).await.ok().flatten(),
+        peer_urls: (etcd.gates().flat_map(|gate| gate.settings.peer_urls())).collect(),
         ..ClusterFingerprint::default()
     };
 
@@ -333,6 +334,11 @@ pub async fn read_disk(remote: &RemoteHost) -> ClusterFingerprint {
     for path in AUTHORITIES {
         add_authority(&mut print, remote, path).await;
     }
+    if !print.authorities.is_empty()
+        && let Ok(Some(settings)) = etcd_settings::settings(remote).await
+    {
+        print.peer_urls.extend(settings.peer_urls());
+    }
     print
 }
 
@@ -447,13 +453,18 @@ pub async fn newest(
 
 /// Returns the fingerprint of the set's cluster, or `None` for a set with only certificates.
 pub fn find_fingerprint(set: &BackupSet) -> Option<ClusterFingerprint> {
-    if let Some(print) = &set.manifest.cluster {
-        return Some(print.clone());
+    let snapshot = set.manifest.snapshot.as_ref();
+    let mut print = match &set.manifest.cluster {
+        Some(print) => print.clone(),
+        None => ClusterFingerprint {
+            etcd_cluster_id: snapshot?.cluster_id.clone(),
+            ..ClusterFingerprint::default()
+        },
+    };
+    for member in snapshot.iter().flat_map(|snapshot| &snapshot.members) {
+        print.peer_urls.extend(member.peer_urls.iter().cloned());
     }
-    Some(ClusterFingerprint {
-        etcd_cluster_id: set.manifest.snapshot.as_ref()?.cluster_id.clone(),
-        ..ClusterFingerprint::default()
-    })
+    Some(print)
 }
 
 /// Checks that `set` belongs to the cluster `meant`. The error says why it does not, or that this

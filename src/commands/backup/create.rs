@@ -13,6 +13,7 @@ use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::cli::skip_check::{SafetyCheck, SkippedChecks, offer_checks};
 use crate::facts::cluster_identity;
+use crate::step_engine::cluster_site::ClusterSite;
 use crate::step_engine::wording::count_of;
 use crate::tools::{backup, backup_certs};
 use clap::{Args, ValueEnum};
@@ -95,7 +96,10 @@ impl CreateBackupArgs {
 
 pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     args.check_part()?;
-    let (created, set) = create_set(args, context)?;
+    let site = args.operation.site_with_hosts(context)?;
+    let hosts = hosts(&site, &args.operation)?;
+    let key = args.job.encryption.choose_key(&args.operation, context)?;
+    let (created, set) = create_set(args, &site, hosts, &key, context)?;
     let Some(set) = set else {
         return Ok(created);
     };
@@ -108,6 +112,18 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
     if args.job.drill {
         let drill = DrillArgs::for_set(set.manifest.set.clone(), args.operation.clone(), context);
         code = super::drill::run(&drill, &[], context)?;
+    }
+
+    // Nobody has seen the new key, and it may be lost with this job.
+    if matches!(key, KeyChoice::New(_)) && !context.interactive && !site.stores.is_empty() {
+        let file = context.backup_key().identity_file();
+        let why = format!(
+            "the backup set was taken, but only the new key {} opens it",
+            file.display()
+        );
+        return Err(CliFailure::new(ExitKind::Failed, why)
+            .hint("copy the key to a place outside the controller and the cluster")
+            .hint("where each run begins with an empty home directory, as in a container, give --recipient KEY"));
     }
 
     // Each location keeps its own newest sets, and a full store gets room only by pruning.
@@ -134,11 +150,11 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
 /// Creates the set and copies it to the stores. Returns the exit code, and the set if there is one.
 fn create_set(
     args: &CreateBackupArgs,
+    site: &ClusterSite,
+    hosts: Vec<String>,
+    key: &KeyChoice,
     context: &CommandContext,
 ) -> Result<(u8, Option<BackupSet>), CliFailure> {
-    let site = args.operation.site_with_hosts(context)?;
-    let hosts = hosts(&site, &args.operation)?;
-    let key = args.job.encryption.choose_key(&args.operation, context)?;
     let record = begin(
         "backup create",
         &context.command_line,
@@ -149,41 +165,29 @@ fn create_set(
     block_on(context, async {
         let taken = async {
             if args.skipped.contains(SafetyCheck::ClusterIdentity) {
-                Box::pin(cluster_identity::forget_lost_cluster(&site)).await?;
+                Box::pin(cluster_identity::forget_lost_cluster(site)).await?;
             }
             let seal = key.encryption(&record)?;
             let more = args.more.clone();
             match args.only {
-                Some(BackupPart::Etcd) => backup::snapshot::take(&site, &seal, &record).await,
+                Some(BackupPart::Etcd) => backup::snapshot::take(site, &seal, &record).await,
                 Some(BackupPart::Certs) => {
                     let paths = PATHS.iter().map(|&path| path.to_owned());
                     let paths: Vec<String> = paths.chain(more).collect();
-                    backup_certs::take(&site, &hosts, &paths, &seal, &record).await
+                    backup_certs::take(site, &hosts, &paths, &seal, &record).await
                 }
                 None => {
                     let options = backup::CreateBackupOptions { hosts, more, seal };
-                    backup::create(&site, &options, &record).await
+                    backup::create(site, &options, &record).await
                 }
             }
         };
-        let taken = run_record::stop_at_signal(&site, &record, context, Box::pin(taken)).await;
+        let taken = run_record::stop_at_signal(site, &record, context, Box::pin(taken)).await;
         let code = finish(context, &record, &site.places(), &taken, |set| {
-            sentence(set, &key)
+            sentence(set, key)
         })
         .await?;
 
-        // Nobody has seen the new key, and it may be lost with this job.
-        let is_key_unseen = matches!(key, KeyChoice::New(_)) && !context.interactive;
-        if taken.is_ok() && is_key_unseen && !site.stores.is_empty() {
-            let file = context.backup_key().identity_file();
-            let why = format!(
-                "the backup set was taken, but only the new key {} opens it",
-                file.display()
-            );
-            return Err(CliFailure::new(ExitKind::Failed, why)
-                .hint("copy the key to a place outside the controller and the cluster")
-                .hint("where each run begins with an empty home directory, as in a container, give --recipient KEY"));
-        }
         Ok((code, taken.ok()))
     })
 }

@@ -251,10 +251,9 @@ fn report_damaged(damaged: Vec<(String, BackupError)>) -> Result<u8, CliFailure>
             ExitKind::Failed,
             format!("the backup set {name} is damaged: {error}"),
         )
-        .hint("it can't be restored: use a copy from another store, or remove it")
         .hint(
             suggest_command(
-                "if only its copy to a store was interrupted",
+                "if another copy is intact, repair this one from it",
                 "kopsrun backup copy",
             )
             .value(&name),

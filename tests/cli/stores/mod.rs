@@ -523,7 +523,7 @@ fn no_intact_file_is_lost_to_a_damaged_copy(server: &BucketServer) {
     for dir in [&own, &stored] {
         fs::write(dir.join("node1.tar"), "y").expect("written");
     }
-    here.says(&copy, 2, &["can't be repaired", "NOT COPIED"]);
+    here.says(&copy, 2, &["can't repair it", "NOT COPIED"]);
     assert!(read(&stored, "snapshot.db") == b"x");
     fs::remove_file(stored.join("manifest.json")).expect("it is still there");
     here.says(&copy, 2, &["NOT COPIED"]);

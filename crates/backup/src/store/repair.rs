@@ -91,7 +91,10 @@ async fn try_stores<'a, F: Future<Output = Result<(), BackupError>>>(
                 );
                 return true;
             }
-            Err(error) => sink.warn(None, format!("{what}, and can't be repaired: {error}")),
+            Err(error) => sink.warn(
+                None,
+                format!("{what}, and this store can't repair it: {error}"),
+            ),
         }
     }
     false

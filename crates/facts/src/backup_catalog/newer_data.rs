@@ -40,15 +40,23 @@ impl SetCatalog {
             clusters.any(|cluster| cluster.matches_fingerprint(&set.cluster))
         };
 
-        let own = self
-            .sets
-            .iter()
-            .rfind(|set| set.cluster.kube_system_uid.is_some() && is_of(set));
-        let uid = own.and_then(|set| set.cluster.kube_system_uid.as_ref());
-        let has_uid =
-            |set: &ListedSet| uid.is_some() && set.cluster.kube_system_uid.as_ref() == uid;
+        // A disk shows only an ID, but the sets with that ID show the UID, the CAs and the addresses.
+        let mut own: Vec<_> = self.sets.iter().filter(|set| is_of(set)).collect();
+        own.sort_by_key(|set| set.cluster.kube_system_uid.is_some());
+        let own = own
+            .last()
+            .map(|set| KnownCluster::from(set.cluster.clone()));
+        let uid = own
+            .as_ref()
+            .and_then(|own| own.fingerprint.kube_system_uid.as_ref());
+        let is_related = |set: &ListedSet| {
+            uid.is_some() && set.cluster.kube_system_uid.as_ref() == uid
+                || own
+                    .as_ref()
+                    .is_some_and(|own| own.matches_fingerprint(&set.cluster))
+        };
         let sets = self.sets.iter();
-        sets.filter(|set| has_uid(set) || is_of(set)).collect()
+        sets.filter(|set| is_related(set) || is_of(set)).collect()
     }
 
     /// Returns a LOST note for each source that has, or may have, data that is not in the data up to

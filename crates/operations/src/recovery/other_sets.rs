@@ -3,13 +3,12 @@
 
 use super::DisasterFacts;
 use jiff::Timestamp;
-use kopsrun_backup::ClusterFingerprint;
+use kopsrun_backup::{ClusterFingerprint, KnownCluster};
 use kopsrun_cluster::etcd::wal::WalIdentity;
 use kopsrun_facts::backup_catalog::ListedSet;
 use kopsrun_state::{PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::hint::{OperatorHint, suggest_command, suggest_options};
 use kopsrun_step_engine::{OperationError, groups};
-use std::collections::BTreeMap;
 
 impl<'a> DisasterFacts<'a> {
     /// Returns the sets of the cluster, the oldest first. On a new controller, the disks identify it.
@@ -102,12 +101,14 @@ fn suggest_sets(sets: &[&ListedSet], is_empty: bool) -> Vec<OperatorHint> {
         )
     };
 
-    let mut best: BTreeMap<&String, &ListedSet> = BTreeMap::new();
-    for &set in sets {
-        let uid = set.cluster.kube_system_uid.as_ref();
-        let chosen = best.entry(uid.unwrap_or(&set.cluster_id)).or_insert(set);
-        if rank(set) > rank(chosen) {
-            *chosen = set;
+    let mut ranked = sets.to_vec();
+    ranked.sort_by_key(|set| std::cmp::Reverse(rank(set)));
+    let mut best: Vec<&ListedSet> = Vec::new();
+    for set in ranked {
+        let cluster = KnownCluster::from(set.cluster.clone());
+        let is_same = |other: &&ListedSet| cluster.matches_fingerprint(&other.cluster);
+        if !best.iter().any(is_same) {
+            best.push(set);
         }
     }
 
@@ -116,7 +117,7 @@ fn suggest_sets(sets: &[&ListedSet], is_empty: bool) -> Vec<OperatorHint> {
         let text = format!("the sets are from {} different clusters", best.len());
         hints.push(OperatorHint::from(text));
     }
-    for set in best.into_values() {
+    for set in best {
         let purpose = format!(
             "see the plan for the {} backup of {}",
             match set.verification {

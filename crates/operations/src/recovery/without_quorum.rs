@@ -10,8 +10,8 @@ use kopsrun_facts::etcd::inspect_member_machine::DataDirState;
 use kopsrun_facts::etcd::member_host::RestoreHost;
 use kopsrun_facts::etcd::stored_data::KnownMembers;
 use kopsrun_state::{PlanOutcome, PlanResult, collect_all};
-use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::hint::{OperatorHint, quote_value, suggest_command};
+use kopsrun_step_engine::{OperationError, PlanImpact};
 use std::path::Path;
 
 /// Returns the set with the highest revision. Among equal ones, a verified set wins.
@@ -92,9 +92,16 @@ impl<'a> DisasterFacts<'a> {
         let voters = known.voters();
         let with_data = known.count_voters(sound.iter().map(|(.., identity)| *identity));
         if with_data >= quorum(voters) && all_sound {
+            let losses = self.describe_unseen_restore()?;
+            let verdict = if losses.is_empty() {
+                ": nothing is lost"
+            } else {
+                ""
+            };
             notes.push(format!(
-                "{with_data} of {voters} members have their data: nothing is lost"
+                "{with_data} of {voters} members have their data{verdict}"
             ));
+            notes.extend(losses);
             return Ok(RecoveryAction::StartEtcd);
         }
 
@@ -206,6 +213,28 @@ impl<'a> DisasterFacts<'a> {
         notes.push(describe_source(set));
         notes.extend(self.describe_newer_data(set.revision)?);
         Ok(Some(name.clone()))
+    }
+
+    /// Returns a LOST note if the disks have the data of a restore that this controller has not seen
+    /// serving. Another controller may have begun it, and a start finishes it.
+    fn describe_unseen_restore(&self) -> PlanResult<Vec<String>> {
+        let mut notes = Vec::new();
+        for (host, identity) in &self.data {
+            if self
+                .known
+                .is_some_and(|known| known.had_cluster_id(identity.cluster))
+            {
+                continue;
+            }
+            let name = &host.name;
+            let old_data = self.state.host(name).old_etcd_data().attempt()?;
+            if let Some((path, _)) = old_data.unwrap_or_default().iter().max() {
+                notes.push(PlanImpact::Lost.describe(format!(
+                    "the writes that a restore has undone: they are only in {path} on {name}"
+                )));
+            }
+        }
+        Ok(notes)
     }
 
     /// Refuses if a restore has moved data aside that is beyond `revision`. Only the operator knows

@@ -10,9 +10,11 @@ use super::restore_context::RestoreContext;
 use super::steps::node_marks::NewestObjects;
 use super::{COMMAND, INTENT, RestoreEtcdOptions, RestoreFindings, lost_nodes, plan, steps};
 use kopsrun_backup::manifest::SnapshotManifest;
+use kopsrun_backup::snapshot::StoredDatabase;
 use kopsrun_backup::{BackupSet, ClusterFingerprint, KnownCluster};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::etcd_settings as settings_of;
+use kopsrun_facts::backup_catalog::ListedSet;
 use kopsrun_facts::cluster_identity;
 use kopsrun_facts::etcd::detect_quorum::LiveMember;
 use kopsrun_facts::etcd::inspect_member_machine::DataDirState;
@@ -212,8 +214,9 @@ impl RestoreInput<'_> {
         if earlier.is_none_or(|begun| begun.set != self.set.manifest.set) {
             notes = self.state.describe_newer_sets(self.set, known)?;
         }
+        let running_id = census.quorum.as_ref().map(|quorum| quorum.cluster_id);
+        self.add_disk_revisions(restored_id, running_id, &mut alive, &mut notes)?;
         if census.quorum.is_none() {
-            self.add_disk_revisions(restored_id, &mut alive, &mut notes)?;
             notes.extend(self.describe_old_data(earlier)?);
             let revisions = alive.iter().map(|(_, revision, _)| *revision);
             let highest = revisions.max().unwrap_or_default();
@@ -232,6 +235,10 @@ impl RestoreInput<'_> {
         let manifest = self.manifest;
         let now = self.state.now();
 
+        // The restored revision must be above that of every set, because it orders them.
+        for set in self.list_newer_sets(known, restored_id)? {
+            alive.push((format!("backup set {}", set.name), set.revision, 0));
+        }
         let (seen_revision, seen_where) = last_seen(manifest, known, &alive);
         let indices = alive.iter().map(|(_, _, index)| *index);
         let raft_index = indices
@@ -266,6 +273,22 @@ impl RestoreInput<'_> {
         Ok((facts, notes))
     }
 
+    /// Returns the cluster's sets that have a higher revision, except those of the cluster `restored_id`.
+    fn list_newer_sets(
+        &self,
+        known: Option<&KnownCluster>,
+        restored_id: Option<u64>,
+    ) -> PlanResult<Vec<&ListedSet>> {
+        let print = cluster_identity::find_fingerprint(self.set);
+        let restored_id = restored_id.map(|id| format!("{id:x}"));
+        let mut sets = self.state.all_sets()?.list_history(known, print.as_slice());
+        sets.retain(|set| {
+            set.revision > self.manifest.summary.revision
+                && Some(&set.cluster_id) != restored_id.as_ref()
+        });
+        Ok(sets)
+    }
+
     /// Returns a LOST note for all data that another restore has moved aside, and that the set may
     /// lack.
     fn describe_old_data(&self, earlier: Option<&RestoreIntent>) -> PlanResult<Vec<String>> {
@@ -282,7 +305,9 @@ impl RestoreInput<'_> {
         let disks = self.state.disk_fingerprints(self.site)?;
         let known = self.state.last_seen_cluster(self.site)?;
         let newer = known.filter(|seen| seen.revision > facts.set_revision);
-        let mut prints = disks.iter().chain(newer.map(|seen| &seen.fingerprint));
+        let sets = self.list_newer_sets(known, None)?;
+        let prints = disks.iter().chain(newer.map(|seen| &seen.fingerprint));
+        let mut prints = prints.chain(sets.iter().map(|set| &set.cluster));
 
         // Each restore changes the cluster ID, and raises the revision without any write.
         let mut latest = LatestEtcdData::default();
@@ -356,20 +381,25 @@ impl RestoreInput<'_> {
     }
 
     /// Adds to `alive` the revision on the disk of each member that does not answer, or a note if the
-    /// disk cannot be read. Skips data of the cluster `restored_id`, which an earlier attempt restored.
+    /// disk cannot be read. Skips data of the cluster `restored_id`, which an earlier attempt restored,
+    /// and of the cluster `running_id`, which has a quorum.
     fn add_disk_revisions(
         &self,
         restored_id: Option<u64>,
+        running_id: Option<u64>,
         alive: &mut Vec<LiveMember>,
         notes: &mut Vec<String>,
     ) -> PlanResult<()> {
         let has_idle_old_data = |host: &&RestoreHost| {
             let member = &host.future_member().member;
-            let is_old = match host.data {
-                Some(DataDirState::Of(identity)) => Some(identity.cluster) != restored_id,
-                data => data == Some(DataDirState::Unreadable),
-            };
-            is_old && !alive.iter().any(|(name, ..)| name == member)
+            let answers = alive.iter().any(|(name, ..)| name == member);
+            match host.data {
+                Some(DataDirState::Of(identity)) => {
+                    ![restored_id, running_id].contains(&Some(identity.cluster))
+                        && (running_id.is_some() || !answers)
+                }
+                data => data == Some(DataDirState::Unreadable) && running_id.is_none() && !answers,
+            }
         };
         let hosts: Vec<_> = self.chosen.hosts.iter().filter(has_idle_old_data).collect();
 
@@ -379,7 +409,19 @@ impl RestoreInput<'_> {
             let database = self.state.host(name).stored_database(host).attempt()?;
             let database = database.map_err(|why| why.message);
             match database.and_then(Clone::clone) {
-                Ok(stored) => alive.push((format!("the disk of {name}"), stored.revision, 0)),
+                Ok(StoredDatabase { revision, .. }) => {
+                    alive.push((format!("the disk of {name}"), revision, 0));
+                    let id = host
+                        .identify_data()
+                        .map(|data| format!("{:x}", data.cluster));
+                    if revision > self.manifest.summary.revision
+                        && id.as_ref() != Some(&self.manifest.cluster_id)
+                    {
+                        notes.push(PlanImpact::Lost.describe(format!(
+                            "the later writes on the disk of {name}, up to revision {revision}"
+                        )));
+                    }
+                }
                 Err(why) => notes.push(format!(
                     "the data on {name} can't be read, and may be newer than the backup: {why}"
                 )),

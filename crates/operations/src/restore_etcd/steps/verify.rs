@@ -133,7 +133,7 @@ fn remember(restore: &RestoreContext, view: &ClusterView) -> Result<(), Operatio
         at: Timestamp::now(),
         fingerprint,
         earlier,
-        revision: status().map(|s| s.revision).max().unwrap_or_default(),
+        revision: view.revision(),
         raft_index: status().map(|s| s.raft_index).max().unwrap_or_default(),
         etcd_version: status()
             .map(|s| s.version.clone())
