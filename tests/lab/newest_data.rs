@@ -46,6 +46,8 @@ fn fenced_members_that_come_back_dont_displace_the_recovered_data() {
     // Now only the old side answers.
     lab.sh("node1", STOP);
     lab.kopsrun(&["backup", "create"]).says(2, &["OLDER DATA"]);
+    let status = lab.kopsrun(&["status"]).text();
+    assert!(status.contains("OLDER DATA than backup set"), "{status}");
     let replace = ["replace-node", "node1", "--plan"];
     lab.kopsrun(&replace)
         .says(5, &["node1 has NEWER data", "recover --from node1"]);
@@ -72,9 +74,22 @@ fn an_emptied_member_is_noticed_after_its_revision_has_passed_the_old_one() {
     let lab = TestLab::with("overtake", "etcd-35", &["node1"]);
     lab.etcdctl("node1", &["put", "a", "real"]);
     let set = crate::disasters::proven_set(&lab);
+    let store = tempfile::tempdir().expect("a directory");
+    let store = format!("--store={}", store.path().display());
+    lab.succeed(&["backup", "copy", &set, &store]);
     let is_new = "sed -i /INITIAL_CLUSTER_STATE/s/existing/new/ /etc/etcd.env";
     lab.sh("node1", &format!("{LOSE}; {is_new}; {START}"));
     wait_until_serving(&lab, "node1");
+
+    // A controller without any memory learns from the store what the cluster had.
+    let memory = lab.state().join("backups/.seen.json");
+    let known = fs::read(&memory).expect("the known clusters");
+    fs::remove_dir_all(lab.state().join("backups")).expect("removed");
+    lab.kopsrun(&["backup", "create", &store])
+        .says(2, &["OTHER DATA"]);
+    lab.kopsrun(&["recover", "--plan", &store]).says(0, &[&set]);
+    fs::write(&memory, known).expect("written");
+
     for count in 0..10 {
         lab.etcdctl("node1", &["put", "b", &count.to_string()]);
     }

@@ -82,6 +82,14 @@ impl ClusterFingerprint {
         })
     }
 
+    /// Returns true if the fingerprints share a CA and a member's address, and no CA differs.
+    pub fn has_same_machines(&self, other: &Self) -> bool {
+        let mut paths = self.authorities.keys();
+        paths.any(|path| other.authorities.contains_key(path))
+            && !self.has_other_ca(other)
+            && !self.peer_urls.is_disjoint(&other.peer_urls)
+    }
+
     /// Compares this fingerprint with that of the `target` cluster. `earlier` are the etcd cluster
     /// ids that the target had before restores.
     ///
@@ -113,10 +121,7 @@ impl ClusterFingerprint {
             self.kube_system_uid.is_some() && self.kube_system_uid == target.kube_system_uid;
         let known_id = self.etcd_cluster_id == target.etcd_cluster_id
             || earlier.contains(&self.etcd_cluster_id);
-        let mut paths = self.authorities.keys();
-        let same_machines = !self.peer_urls.is_disjoint(&target.peer_urls)
-            && paths.any(|path| target.authorities.contains_key(path));
-        if same_uid || known_id || same_machines {
+        if same_uid || known_id || self.has_same_machines(target) {
             FingerprintMatch::Same
         } else {
             FingerprintMatch::Other(format!(

@@ -125,25 +125,26 @@ pub async fn check_known_data(
     view: &ClusterView,
 ) -> Result<(), OperationError> {
     let now = read_live_cluster(etcd, view).await;
-    let Some(before) = find_lost_cluster(site, etcd, &now, view).await else {
-        return Ok(());
-    };
+    match find_lost_cluster(site, etcd, &now, view).await {
+        Some(before) => Err(refuse_lost_data(&before, &now)),
+        None => Ok(()),
+    }
+}
 
-    let why = if is_replaced(&before, &now) {
+pub(crate) fn refuse_lost_data(before: &KnownCluster, now: &KnownCluster) -> OperationError {
+    let why = if is_replaced(before, now) {
         "this etcd was replaced by a restore, and has OLDER DATA than the restored one: its old members may have come back. No backup is taken"
     } else {
         "the cluster has its old CAs, but OTHER DATA: etcd may have lost its disk and started empty. No backup is taken"
     };
     let purpose = "only if you want to keep the running cluster instead of the old one";
-    Err(OperationError::new(why)
+    let keep = suggest_command(purpose, "kopsrun backup create");
+    OperationError::new(why)
         .hint(suggest_command(
             "get the cluster's data back",
             "kopsrun recover",
         ))
-        .hint(
-            suggest_command(purpose, "kopsrun backup create")
-                .words("--skip-check=cluster-identity"),
-        ))
+        .hint(keep.words("--skip-check=cluster-identity"))
 }
 
 /// Deletes the records because of which [`check_known_data`] would refuse.
@@ -170,18 +171,32 @@ async fn find_lost_cluster(
     view: &ClusterView,
 ) -> Option<KnownCluster> {
     let before = last_seen(site, std::slice::from_ref(&now.fingerprint)).ok()??;
+    has_lost_data(etcd, &before, now, view)
+        .await
+        .then_some(before)
+}
+
+pub(crate) async fn has_lost_data(
+    etcd: &EtcdCluster,
+    before: &KnownCluster,
+    now: &KnownCluster,
+    view: &ClusterView,
+) -> bool {
     // A fingerprint has no UID also if the namespace is encrypted, or if etcd has no quorum.
     let is_uid_read = now.fingerprint.kube_system_uid.is_some()
         || !view.stale && read_kube_system_uid(etcd).await == Ok(None);
-    let is_lost = is_replaced(&before, now)
-        || has_started_empty(&before, now, is_uid_read, view.members.len())
-        || !view.stale && has_other_data(etcd, &before, &now.fingerprint).await;
-    is_lost.then_some(before)
+    is_replaced(before, now)
+        || has_started_empty(before, now, is_uid_read, view.members.len())
+        || !view.stale && has_other_data(etcd, before, &now.fingerprint).await
 }
 
 /// Returns true if the running etcd is one that a restore has replaced since.
 fn is_replaced(before: &KnownCluster, now: &KnownCluster) -> bool {
-    before.earlier.contains(&now.fingerprint.etcd_cluster_id) && now.revision < before.revision
+    let id = &now.fingerprint.etcd_cluster_id;
+    let is_other_history = *id != before.fingerprint.etcd_cluster_id
+        && before.fingerprint.has_same_machines(&now.fingerprint)
+        && before.matches_fingerprint(&now.fingerprint);
+    (before.earlier.contains(id) || is_other_history) && now.revision < before.revision
 }
 
 /// Returns true if the running etcd, which has the fingerprint `now`, has the known id and CAs, and
@@ -301,7 +316,7 @@ pub async fn of_live(
 }
 
 /// Returns the state of the live cluster, without what the controller remembers of it.
-async fn read_live_cluster(etcd: &EtcdCluster, view: &ClusterView) -> KnownCluster {
+pub(crate) async fn read_live_cluster(etcd: &EtcdCluster, view: &ClusterView) -> KnownCluster {
     let status = || view.members.iter().filter_map(|s| s.status.as_ref());
     KnownCluster {
         at: Timestamp::now(),

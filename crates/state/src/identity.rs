@@ -40,7 +40,7 @@ impl ClusterState {
     pub fn last_seen_cluster(&self, site: &ClusterSite) -> PlanResult<Option<&KnownCluster>> {
         let disks = self.disk_fingerprints(site)?;
         self.observe(&["last_seen_cluster"], async move |reader| {
-            cluster_identity::last_seen(&reader.site, &disks)
+            kopsrun_facts::backup_catalog::find_last_seen(&reader.site, &disks).await
         })
         .map(Option::as_ref)
     }

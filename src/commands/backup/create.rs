@@ -12,6 +12,7 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::cli::skip_check::{SafetyCheck, SkippedChecks, offer_checks};
+use crate::facts::backup_catalog::check_stored_data;
 use crate::facts::cluster_identity;
 use crate::step_engine::cluster_site::ClusterSite;
 use crate::step_engine::wording::count_of;
@@ -166,6 +167,8 @@ fn create_set(
         let taken = async {
             if args.skipped.contains(SafetyCheck::ClusterIdentity) {
                 Box::pin(cluster_identity::forget_lost_cluster(site)).await?;
+            } else if !site.stores.is_empty() && args.only != Some(BackupPart::Certs) {
+                Box::pin(check_stored_data(site)).await?;
             }
             let seal = key.encryption(&record)?;
             let more = args.more.clone();

@@ -1,9 +1,11 @@
 //! The catalogue of backup sets: the one answer to which sets exist, where, and in which state.
 //! A location or a set that can't be read is part of that answer.
 
+mod last_seen;
 mod locations;
 mod newer_data;
 
+pub use last_seen::{check_stored_data, find_last_seen};
 pub use locations::{
     LocationListing, SetCopies, find_damage, find_set, list_locations, merge_listings,
 };

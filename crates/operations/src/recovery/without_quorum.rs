@@ -261,6 +261,7 @@ impl<'a> DisasterFacts<'a> {
             quote_value(newest.path),
             quote_value(&member.display())
         ))
+        .hint("if `member` exists there again, stop etcd and move that directory away first")
         .hint("if etcd has a directory of its own for its log, move that back too: it has the same suffix");
         Err(why.hints(give_up.to_vec()).into())
     }

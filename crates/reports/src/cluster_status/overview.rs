@@ -63,6 +63,7 @@ pub(crate) fn build_overview(
     findings.extend(etcd.iter().flat_map(problems::check_etcd));
     findings.extend(problems::check_backups(&unreadable?, jobs));
 
+    findings.extend(find_older_data(state)?);
     let catalog = state.newest_sets().attempt()?;
     let soon = |line: &&CertificateLine| line.is_relied_on() && line.state > CertificateState::Fine;
     let overview = ClusterOverview {
@@ -296,6 +297,21 @@ fn find_newest_backup(state: &ClusterState) -> PlanResult<Option<BackupOverview>
     let mut sets = state.newest_sets()?.list_sets_of(state.expected_cluster()?);
     sets.retain(|set| !set.lacks_essentials);
     Ok(summarize_sets(&sets))
+}
+
+/// Returns a finding if the running etcd is behind the latest backup set of its machines.
+pub(crate) fn find_older_data(state: &ClusterState) -> PlanResult<Option<DoctorFinding>> {
+    let find = || -> PlanResult<Option<DoctorFinding>> {
+        let prints = state
+            .expected_cluster()?
+            .map(|live| live.fingerprint.clone());
+        let Some(latest) = state.newest_sets()?.find_latest_of(prints.as_slice()) else {
+            return Ok(None);
+        };
+        Ok(problems::check_history(latest, &state.etcd_status()?))
+    };
+    // Each part that can't be read has a finding of its own.
+    Ok(find().attempt()?.unwrap_or_default())
 }
 
 /// Summarises `sets`, which are ordered from oldest to newest. Returns `None` if there are none.

@@ -4,7 +4,7 @@ use super::FindingSeverity::{Bad, Fine, Warning};
 use super::etcd::advise_recovery;
 use super::workloads::list_unlisted;
 use super::{ClusterCheckup, DoctorFinding, FindingCheck};
-use crate::cluster_status::overview::list_unreadable_backups;
+use crate::cluster_status::overview::{find_older_data, list_unreadable_backups};
 use crate::cluster_status::problems::{NO_CLUSTER, renew_kubelet_hint};
 use crate::cluster_status::{BackupOverview, KubernetesOverview, api_hosts};
 use crate::finding::{join_lines, without_host};
@@ -141,6 +141,7 @@ impl ClusterCheckup<'_> {
             ));
         }
 
+        findings.extend(find_older_data(self.state)?);
         let severity = if overview.backup.is_some() {
             Warning
         } else {
