@@ -122,7 +122,7 @@ fn a_recovery_that_waits_for_an_answer_keeps_others_out_and_looks_again() {
     lab.run_and_answer(&["restore", "etcd", &set], meanwhile)
         .says(5, &["etcd has quorum again"]);
     assert_eq!(read_key(&lab, "node1", "a"), "newer");
-    assert_eq!(lab.sh("node1", "cat /run/kopsrun-recovery.lock"), "");
+    lab.sh("node1", "test ! -e /run/kopsrun-recovery.lock");
 }
 
 #[test]

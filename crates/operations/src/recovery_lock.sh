@@ -3,10 +3,12 @@
 set -eu
 umask 077
 lock=/run/kopsrun-recovery.lock
-exec 9>>"$lock"
+# The directory is locked meanwhile, because the file comes and goes.
+exec 9</run
 flock -w 5 9
-held=$(cat "$lock")
+held=$(cat "$lock" 2>/dev/null || true)
 if [ -z "$held" ] || [ "$held" = "$OLD" ]; then
-  printf %s "$NEW" >"$lock"
+  held=$NEW
+  if [ -n "$NEW" ]; then printf %s "$NEW" >"$lock"; else rm -f "$lock"; fi
 fi
-cat "$lock"
+printf %s "$held"

@@ -43,6 +43,9 @@ pub async fn record_cluster(
         reader = StateReader::new(cx);
     }
 
+    // `doctor` reads only the newest sets, and its replay needs them too.
+    let _unreadable = reader.decide(|state| state.all_sets().map(drop)).await;
+
     // A refusal is a result like any other: only the facts that led to it count here.
     let requests = reader.decide(|state| list_requests(&cx.site, state)).await;
     for request in requests.into_iter().flatten() {

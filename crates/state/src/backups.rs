@@ -38,11 +38,11 @@ impl ClusterState {
     /// enough for a report, but not to choose data.
     pub fn newest_sets(&self) -> PlanResult<&SetCatalog> {
         // A recording has only the whole catalogue.
-        if self.is_recorded() || self.is_for_report() {
+        if self.is_recorded() {
             return self.all_sets();
         }
         let cluster = self.expected_cluster()?.cloned();
-        self.observe(&["backup_sets", "newest"], async move |reader| {
+        self.observe_secret(&["backup_sets", "newest"], async move |reader| {
             SetCatalog::read_newest(&reader.site.places(), cluster.as_ref()).await
         })
     }
@@ -63,7 +63,7 @@ impl ClusterState {
     /// A report doesn't read the files of sets, and so finds no damage.
     pub fn set_damage(&self, name: &str) -> PlanResult<Option<&str>> {
         let key = ["set_damage", name];
-        if (self.is_recorded() || self.is_for_report()) && !self.has_fact(&key) {
+        if self.is_for_report() && !self.has_fact(&key) {
             return Ok(None);
         }
         let name = name.to_owned();

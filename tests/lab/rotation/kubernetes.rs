@@ -92,7 +92,7 @@ fn assert_go_and_rustls_connect(cluster: &KubeCluster) {
     let first = lab.sh(reader_host(cluster), "base64 -w0 /root/reader-ca.crt");
     let text = lab.sh(
         "node1",
-        &format!("sed 's|authority-data: .*|authority-data: {first}|' /etc/kubernetes/admin.conf"),
+        &format!("sed 's|authority-data: .*|authority-data: {first}|; s|//127.0.0.1:|//10.99.0.11:|' /etc/kubernetes/admin.conf"),
     );
     let option = format!(
         "--kubeconfig={}",

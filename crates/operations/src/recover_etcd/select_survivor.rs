@@ -97,7 +97,15 @@ pub(super) fn select_survivor(
         best.host
     )));
     if let Some(database) = find_database(host, state)? {
-        notes.push(describe_loss(database.revision, seen?, state.now()));
+        let seen = seen?;
+        notes.push(describe_loss(database.revision, seen, state.now()));
+        // Without --from, the assessment has chosen this member, and has said all that.
+        if from.is_some() {
+            let catalog = state.all_sets()?;
+            let sets = catalog.list_sets_of(seen);
+            notes.extend(catalog.describe_newer_data(&sets, database.revision));
+            notes.extend(describe_longer_logs(&logs, best));
+        }
     }
 
     let used = reachable.iter().zip(are_empty?);
@@ -165,6 +173,16 @@ fn find_database<'a>(
 ) -> PlanResult<Option<&'a StoredDatabase>> {
     let database = state.host(&host.name).stored_database(host)?;
     Ok(database.as_ref().ok())
+}
+
+/// Returns a LOST note if other logs go beyond the `chosen` one.
+fn describe_longer_logs(logs: &[MemberLog<'_>], chosen: MemberLog<'_>) -> Option<String> {
+    let longer = logs.iter().filter(|log| {
+        log.identity.cluster == chosen.identity.cluster && log.position > chosen.position
+    });
+    let hosts: Vec<_> = longer.map(|log| log.host).collect();
+    let text = format!("the later writes on {}", hosts.join(", "));
+    (!hosts.is_empty()).then(|| PlanImpact::Lost.describe(text))
 }
 
 fn describe_log(log: &MemberLog<'_>) -> String {
