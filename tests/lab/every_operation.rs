@@ -55,6 +55,7 @@ fn take_scheduled_snapshot(lab: &TestLab) {
 fn upgrade_with_limit(cluster: &KubeCluster) {
     let lab = &cluster.0;
     crate::upgrade::provide_new_version(lab);
+    let scheduled = crate::disasters::newest_set(lab);
     let limit = "--limit kube_control_plane,node4";
     run(lab, &format!("upgrade --to {NEW} --plan {limit}")).is_shown_in(
         "upgrades.md",
@@ -70,7 +71,8 @@ fn upgrade_with_limit(cluster: &KubeCluster) {
         assert!(version.contains(NEW), "{plane}: {version}");
     }
     cluster.nobody_is_held();
-    run(lab, "backup show latest").says(0, &[&format!("kubernetes  {NEW}"), "VERIFIED"]);
+    assert_ne!(crate::disasters::newest_set(lab), scheduled);
+    run(lab, "backup show latest").says(0, &["VERIFIED"]);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::copy::CopyProgress;
 use super::remote_sets::{download_file, download_manifest, download_verification};
 use super::{BackupStore, is_plain};
-use crate::backup_set::{BackupSet, IncompleteSet};
+use crate::backup_set::{BackupSet, IncompleteSet, MANIFEST};
 use crate::error::BackupError;
 use crate::manifest::SetManifest;
 use crate::progress::ProgressMeter;
@@ -31,15 +31,20 @@ pub async fn download(
 
     let mut failures = Vec::new();
     let mut holders = Vec::new();
+    let mut is_there = false;
     let listings = join_all(stores.iter().map(|store| store.list(Some(name)))).await;
     for (store, files) in stores.iter().zip(listings) {
         match files {
             Ok(files) if files.is_empty() => {}
-            Ok(_) => holders.push(store.as_ref()),
+            Ok(files) => {
+                // Files without a manifest are no set, but may make up for another store's damage.
+                is_there |= files.iter().any(|object| object.file == MANIFEST);
+                holders.push(store.as_ref());
+            }
             Err(error) => failures.push(BackupError::store(store.as_ref())(error)),
         }
     }
-    if holders.is_empty() {
+    if !is_there {
         return if failures.is_empty() {
             Ok(None)
         } else {
