@@ -138,13 +138,14 @@ pub(crate) fn refuse_lost_data(before: &KnownCluster, now: &KnownCluster) -> Ope
         "the cluster has its old CAs, but OTHER DATA: etcd may have lost its disk and started empty. No backup is taken"
     };
     let purpose = "only if you want to keep the running cluster instead of the old one";
-    let keep = suggest_command(purpose, "kopsrun backup create");
+    let keep =
+        suggest_command(purpose, "kopsrun backup create").words("--skip-check=cluster-identity");
     OperationError::new(why)
         .hint(suggest_command(
             "get the cluster's data back",
             "kopsrun recover",
         ))
-        .hint(keep.words("--skip-check=cluster-identity"))
+        .hint(keep)
 }
 
 /// Deletes the records because of which [`check_known_data`] would refuse.

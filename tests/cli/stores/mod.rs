@@ -580,22 +580,18 @@ fn a_killed_copy_is_no_set_and_goes(here: &BackupController, server: &BucketServ
     there.says(&["trust", &here.key()], 0, &[]);
     there.says(&["list", "--store", &store], 0, &["no backup sets yet"]);
     assert_eq!(notes(here), 1);
-    // Whatever comes next to this store cleans up.
+    // Whatever comes next to this store cleans up, and catches up.
     here.make("certs-20261121-100000", 1, json!({}));
     here.says(
         &["copy", "certs-20261121-100000", "--store", &store],
         0,
-        &["copied to"],
+        &[&format!("{SET} was copied to")],
     );
     assert_eq!((uploads(), notes(here)), (0, 0));
-    let left = server
-        .objects("sets")
-        .into_iter()
-        .filter(|key| key.starts_with("killed/"));
-    assert!(
-        left.clone().all(|key| key.contains("100000")),
-        "{:?}",
-        left.collect::<Vec<_>>()
+    there.says(
+        &["drill", "--depth=checksums", SET, "--store", &store],
+        0,
+        &["intact"],
     );
 }
 
