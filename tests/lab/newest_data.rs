@@ -74,29 +74,46 @@ fn an_emptied_member_is_noticed_after_its_revision_has_passed_the_old_one() {
     let lab = TestLab::with("overtake", "etcd-35", &["node1"]);
     lab.etcdctl("node1", &["put", "a", "real"]);
     let set = crate::disasters::proven_set(&lab);
-    let store = tempfile::tempdir().expect("a directory");
-    let store = format!("--store={}", store.path().display());
+    let folder = tempfile::tempdir().expect("a directory");
+    let store = format!("--store={}", folder.path().display());
     lab.succeed(&["backup", "copy", &set, &store]);
     let is_new = "sed -i /INITIAL_CLUSTER_STATE/s/existing/new/ /etc/etcd.env";
     lab.sh("node1", &format!("{LOSE}; {is_new}; {START}"));
     wait_until_serving(&lab, "node1");
 
-    // A controller without any memory learns from the store what the cluster had.
-    let memory = lab.state().join("backups/.seen.json");
-    let known = fs::read(&memory).expect("the known clusters");
-    fs::remove_dir_all(lab.state().join("backups")).expect("removed");
-    lab.kopsrun(&["backup", "create", &store])
-        .says(2, &["OTHER DATA"]);
-    lab.kopsrun(&["recover", "--plan", &store]).says(0, &[&set]);
-    fs::write(&memory, known).expect("written");
-
     for count in 0..10 {
         lab.etcdctl("node1", &["put", "b", &count.to_string()]);
     }
-
     lab.kopsrun(&["backup", "create", "--drill", "--keep", "last=1"])
         .says(2, &["OTHER DATA"]);
-    lab.kopsrun(&["recover", "--yes"]).says(0, &[&set]);
+
+    // A controller without any memory learns from the store what the cluster had.
+    fs::remove_dir_all(lab.state().join("backups")).expect("removed");
+    lab.kopsrun(&["backup", "create", &store])
+        .says(2, &["OTHER DATA"]);
+
+    // While the store is down it can't know, and the set that it takes must not end the alarm.
+    let away = folder.path().with_extension("away");
+    fs::rename(folder.path(), &away).expect("moved");
+    fs::write(folder.path(), "no directory").expect("written");
+    let blind = lab.kopsrun(&["recover", "--yes", &store]);
+    assert!(blind.code != 0, "{blind}");
+    assert!(blind.text().contains("lost data is unknown"), "{blind}");
+    lab.kopsrun(&["backup", "create", "--drill", &store])
+        .says(2, &["VERIFIED"]);
+    fs::remove_file(folder.path()).expect("removed");
+    fs::rename(&away, folder.path()).expect("moved");
+    lab.kopsrun(&[
+        "backup",
+        "copy",
+        &crate::disasters::newest_set(&lab),
+        &store,
+    ]);
+    lab.succeed(&["backup", "prune", "--keep", "last=1", &store]);
+    lab.kopsrun(&["backup", "create", &store])
+        .says(2, &["OTHER DATA"]);
+
+    lab.kopsrun(&["recover", "--yes", &store]).says(0, &[&set]);
     assert_eq!(read_key(&lab, "node1", "a"), "real");
 }
 
@@ -135,7 +152,8 @@ fn a_controller_that_has_missed_a_restore_takes_the_later_set() {
     let before = fs::read(&memory).expect("the known clusters");
     lab.succeed(&["restore", "etcd", &set, "--rollback", "--yes"]);
     lab.etcdctl("node1", &["put", "a", "new"]);
-    let later = crate::disasters::proven_set(&lab);
+    lab.succeed(&["backup", "create", "--only", "etcd", "--drill"]);
+    let later = crate::disasters::newest_set(&lab);
 
     fs::write(&memory, before).expect("written");
     for host in ["node1", "node2", "node3"] {

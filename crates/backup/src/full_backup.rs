@@ -55,7 +55,6 @@ pub struct FullBackup<'a> {
     pub servers: NodeSources,
     /// All other hosts. The snapshot does not wait for this future.
     pub workers: LocalBoxFuture<'a, NodeSources>,
-    pub kube_system_uid: Option<String>,
     pub seal: &'a SetEncryption,
 }
 
@@ -80,6 +79,10 @@ pub async fn take(
     let paths_of = |node: &str| list_server_paths(what.paths, api_servers.get(node));
     let workers_end = Notify::new();
     let mut early_set = None;
+    let live = match &what.origin {
+        SnapshotSource::Member { source, .. } => source.fingerprint(),
+        SnapshotSource::File { .. } => None,
+    };
 
     // The servers are archived first, so that the snapshot is at least as new as their files.
     let of_servers = async {
@@ -91,7 +94,7 @@ pub async fn take(
                     .await
                     .is_err()
                 {
-                    early_set = store_snapshot(root, &packer, &snapshot, taken, sink).await;
+                    early_set = store_snapshot(root, &packer, &snapshot, source, taken, sink).await;
                 }
                 (snapshot, content)
             }
@@ -147,7 +150,7 @@ pub async fn take(
         cluster: Some(ClusterFingerprint {
             etcd_cluster_id: snapshot.cluster_id.clone(),
             authorities,
-            kube_system_uid: what.kube_system_uid,
+            kube_system_uid: live.and_then(|print| print.kube_system_uid),
             ..ClusterFingerprint::default()
         }),
         snapshot: Some(snapshot),
@@ -213,12 +216,14 @@ async fn store_snapshot(
     root: &SetDirectory,
     packer: &SetPacker,
     snapshot: &SnapshotManifest,
+    source: &SnapshotMember,
     taken: Timestamp,
     sink: &dyn EventSink,
 ) -> Option<BackupSet> {
     let store = async {
         let new_set = IncompleteSet::new(root, "etcd", taken)?;
-        let manifest = SetManifest::from_snapshot(&new_set.set, taken, snapshot.clone());
+        let manifest =
+            SetManifest::from_snapshot(&new_set.set, taken, snapshot.clone(), source.fingerprint());
         packer.publish_linked(new_set, manifest).await
     };
     let warn = |why| {

@@ -30,6 +30,10 @@ pub struct KnownCluster {
     /// Tells the cluster's data from that of an etcd which has started empty with the same id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub witness: Option<DataWitness>,
+    /// True if the data may be that of an emptied or replaced etcd: a store was not asked, and may
+    /// have a set that shows it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unchecked: bool,
 }
 
 impl From<ClusterFingerprint> for KnownCluster {
@@ -85,6 +89,7 @@ impl KnownClusters {
             {
                 continue;
             }
+            now.is_unchecked &= before.is_unchecked;
             now.earlier.extend(before.earlier.iter().cloned());
             if before.fingerprint.etcd_cluster_id == now.fingerprint.etcd_cluster_id {
                 now.revision = now.revision.max(before.revision);

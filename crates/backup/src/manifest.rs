@@ -5,6 +5,7 @@ use super::fingerprint::ClusterFingerprint;
 use super::roles::HostRoles;
 use super::snapshot::SnapshotSummary;
 use jiff::Timestamp;
+use kopsrun_cluster::etcd::data_witness::DataWitness;
 use kopsrun_safe_types::foreign::{self, FileName, HostPath};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -27,7 +28,8 @@ pub struct SetManifest {
     /// The etcd snapshot, if the set has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<SnapshotManifest>,
-    /// The identity of the cluster, or `None` in a set with only certificates or only a snapshot.
+    /// The identity of the cluster, or `None` in a set with only certificates. An older set with only
+    /// a snapshot has none either.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterFingerprint>,
     /// The version of the API servers, if their static pod manifests have it.
@@ -143,6 +145,12 @@ pub struct SnapshotManifest {
     /// The comparison of the members' data, or `None` if the snapshot's member was not compared.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comparison: Option<MemberComparison>,
+    /// Tells the snapshot's data from that of an etcd which has started empty with the same id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub witness: Option<DataWitness>,
+    /// True if the data was not compared with the earlier sets in all stores.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unchecked: bool,
 }
 
 /// The result of comparing the members' data just before a snapshot.
@@ -280,7 +288,12 @@ pub enum EntryKind {
 
 impl SetManifest {
     /// Returns the manifest of a set that has only this snapshot. It lists no packed files yet.
-    pub(crate) fn from_snapshot(set: &str, taken: Timestamp, snapshot: SnapshotManifest) -> Self {
+    pub(crate) fn from_snapshot(
+        set: &str,
+        taken: Timestamp,
+        snapshot: SnapshotManifest,
+        cluster: Option<ClusterFingerprint>,
+    ) -> Self {
         Self {
             version: 1,
             set: set.to_owned(),
@@ -289,7 +302,7 @@ impl SetManifest {
             nodes: Vec::new(),
             missing: Vec::new(),
             snapshot: Some(snapshot),
-            cluster: None,
+            cluster,
             kubernetes_version: None,
             stored: Vec::new(),
             gaps: Vec::new(),
@@ -325,6 +338,12 @@ impl SetManifest {
     pub fn revision(&self) -> i64 {
         let snapshot = self.snapshot.as_ref();
         snapshot.map_or(0, |snapshot| snapshot.summary.revision)
+    }
+
+    /// Returns true if the snapshot may be that of an emptied etcd, and no UID can show it.
+    pub fn may_be_emptied(&self) -> bool {
+        let has_uid = (self.cluster.iter()).any(|print| print.kube_system_uid.is_some());
+        !has_uid && self.snapshot.iter().any(|snapshot| snapshot.is_unchecked)
     }
 
     /// Returns true if the snapshot has Kubernetes objects under the usual key prefix.

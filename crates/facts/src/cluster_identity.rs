@@ -17,7 +17,6 @@ use kopsrun_journal::{EventSink, RunSummary};
 use kopsrun_safe_types::foreign::JoinName;
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
-use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::run_identity::RunIdentity;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -76,20 +75,14 @@ async fn add_authority(
 
 /// Saves the cluster's identity and revision on the controller, for a time when the cluster does
 /// not answer. A failure is only a warning.
-pub async fn note_seen(
-    site: &ClusterSite,
-    etcd: &EtcdCluster,
-    source: &SnapshotMember,
-    sink: &dyn EventSink,
-) {
+pub fn note_seen(site: &ClusterSite, source: &SnapshotMember, sink: &dyn EventSink) {
+    let Some(seen) = source.seen.clone() else {
+        return;
+    };
     let now = KnownCluster {
         at: Timestamp::now(),
-        fingerprint: live(etcd, source.cluster_id).await,
-        earlier: BTreeSet::new(),
-        revision: source.revision,
-        raft_index: source.raft_index,
         etcd_version: source.etcd_version.clone(),
-        witness: etcd.read_witness().await.unwrap_or_default(),
+        ..seen
     };
 
     let written = KnownClusters::read(&site.backups).and_then(|mut known| {
@@ -117,66 +110,7 @@ pub async fn note_rebuilt(site: &ClusterSite) -> Result<(), OperationError> {
     Ok(known.write(&site.backups)?)
 }
 
-/// Refuses the backup of an etcd that has lost the known cluster's data. That backup would become
-/// the newest set, and `recover` would no longer notice the loss.
-pub async fn check_known_data(
-    site: &ClusterSite,
-    etcd: &EtcdCluster,
-    view: &ClusterView,
-) -> Result<(), OperationError> {
-    let now = read_live_cluster(etcd, view).await;
-    match find_lost_cluster(site, etcd, &now, view).await {
-        Some(before) => Err(refuse_lost_data(&before, &now)),
-        None => Ok(()),
-    }
-}
-
-pub(crate) fn refuse_lost_data(before: &KnownCluster, now: &KnownCluster) -> OperationError {
-    let why = if is_replaced(before, now) {
-        "this etcd was replaced by a restore, and has OLDER DATA than the restored one: its old members may have come back. No backup is taken"
-    } else {
-        "the cluster has its old CAs, but OTHER DATA: etcd may have lost its disk and started empty. No backup is taken"
-    };
-    let purpose = "only if you want to keep the running cluster instead of the old one";
-    let keep =
-        suggest_command(purpose, "kopsrun backup create").words("--skip-check=cluster-identity");
-    OperationError::new(why)
-        .hint(suggest_command(
-            "get the cluster's data back",
-            "kopsrun recover",
-        ))
-        .hint(keep)
-}
-
-/// Deletes the records because of which [`check_known_data`] would refuse.
-pub async fn forget_lost_cluster(site: &ClusterSite) -> Result<(), OperationError> {
-    let (etcd, _) = status::open(site).await?;
-    let view = status::after_election(&etcd).await?;
-    let now = read_live_cluster(&etcd, &view).await;
-
-    // Several inventories may have a record of the same cluster.
-    while let Some(lost) = find_lost_cluster(site, &etcd, &now, &view).await {
-        let mut known = KnownClusters::read(&site.backups)?;
-        known.0.retain(|_, seen| *seen != lost);
-        known.write(&site.backups)?;
-    }
-    Ok(())
-}
-
-/// Returns the known cluster whose data the running etcd has lost. An unreadable record must not
-/// prevent a backup, and [`note_seen`] warns of it.
-async fn find_lost_cluster(
-    site: &ClusterSite,
-    etcd: &EtcdCluster,
-    now: &KnownCluster,
-    view: &ClusterView,
-) -> Option<KnownCluster> {
-    let before = last_seen(site, std::slice::from_ref(&now.fingerprint)).ok()??;
-    has_lost_data(etcd, &before, now, view)
-        .await
-        .then_some(before)
-}
-
+/// Returns true if the running etcd, which is `now`, lacks the data that the cluster had `before`.
 pub(crate) async fn has_lost_data(
     etcd: &EtcdCluster,
     before: &KnownCluster,
@@ -192,7 +126,7 @@ pub(crate) async fn has_lost_data(
 }
 
 /// Returns true if the running etcd is one that a restore has replaced since.
-fn is_replaced(before: &KnownCluster, now: &KnownCluster) -> bool {
+pub(crate) fn is_replaced(before: &KnownCluster, now: &KnownCluster) -> bool {
     let id = &now.fingerprint.etcd_cluster_id;
     let is_other_history = *id != before.fingerprint.etcd_cluster_id
         && before.fingerprint.has_same_machines(&now.fingerprint)
@@ -330,6 +264,7 @@ pub(crate) async fn read_live_cluster(etcd: &EtcdCluster, view: &ClusterView) ->
             .next()
             .unwrap_or_default(),
         witness: None,
+        is_unchecked: false,
     }
 }
 

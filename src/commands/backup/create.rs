@@ -12,8 +12,7 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::cli::skip_check::{SafetyCheck, SkippedChecks, offer_checks};
-use crate::facts::backup_catalog::check_stored_data;
-use crate::facts::cluster_identity;
+use crate::facts::backup_catalog::HistoryCheck;
 use crate::step_engine::cluster_site::ClusterSite;
 use crate::step_engine::wording::count_of;
 use crate::tools::{backup, backup_certs};
@@ -165,15 +164,15 @@ fn create_set(
 
     block_on(context, async {
         let taken = async {
-            if args.skipped.contains(SafetyCheck::ClusterIdentity) {
-                Box::pin(cluster_identity::forget_lost_cluster(site)).await?;
-            } else if !site.stores.is_empty() && args.only != Some(BackupPart::Certs) {
-                Box::pin(check_stored_data(site)).await?;
-            }
+            let check = if args.skipped.contains(SafetyCheck::ClusterIdentity) {
+                HistoryCheck::Waived
+            } else {
+                HistoryCheck::Everywhere
+            };
             let seal = key.encryption(&record)?;
             let more = args.more.clone();
             match args.only {
-                Some(BackupPart::Etcd) => backup::snapshot::take(site, &seal, &record).await,
+                Some(BackupPart::Etcd) => backup::snapshot::take(site, &seal, check, &record).await,
                 Some(BackupPart::Certs) => {
                     let paths = PATHS.iter().map(|&path| path.to_owned());
                     let paths: Vec<String> = paths.chain(more).collect();
@@ -181,7 +180,7 @@ fn create_set(
                 }
                 None => {
                     let options = backup::CreateBackupOptions { hosts, more, seal };
-                    backup::create(site, &options, &record).await
+                    backup::create(site, &options, check, &record).await
                 }
             }
         };

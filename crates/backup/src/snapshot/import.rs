@@ -84,16 +84,16 @@ pub fn import(
         summary: checked.summary,
         hash_kv: None,
         comparison: None,
+        witness: None,
+        is_unchecked: false,
     };
 
-    let manifest = SetManifest {
-        cluster: Some(ClusterFingerprint {
-            etcd_cluster_id: cluster_id,
-            kube_system_uid,
-            ..ClusterFingerprint::default()
-        }),
-        ..SetManifest::from_snapshot(&new_set.set, taken, snapshot)
+    let cluster = ClusterFingerprint {
+        etcd_cluster_id: cluster_id,
+        kube_system_uid,
+        ..ClusterFingerprint::default()
     };
+    let manifest = SetManifest::from_snapshot(&new_set.set, taken, snapshot, Some(cluster));
     new_set.finish(packer.complete_manifest(new_set.part.clone(), manifest)?)
 }
 

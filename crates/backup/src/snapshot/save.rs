@@ -2,7 +2,6 @@
 //! back.
 
 use super::check::{CheckedSnapshot, ChecksumPass};
-use crate::SetDirectory;
 use crate::backup_set::{BackupSet, IncompleteSet};
 use crate::encryption::SetEncryption;
 use crate::error::BackupError;
@@ -11,11 +10,13 @@ use crate::manifest::{HashKv, MemberComparison, MemberThen, SetManifest, Snapsho
 use crate::plain_data::PlainFile;
 use crate::progress::ProgressMeter;
 use crate::seal::{SetPacker, run_blocking};
+use crate::{ClusterFingerprint, KnownCluster, SetDirectory};
 use jiff::Timestamp;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, ObservedMember};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_safe_types::foreign::FileName;
+use std::collections::BTreeSet;
 
 /// The name of the snapshot file in a set.
 pub const FILE: &str = "snapshot.db";
@@ -34,9 +35,20 @@ pub struct SnapshotMember {
     pub without_majority: bool,
     pub members: Vec<MemberThen>,
     pub comparison: Option<MemberComparison>,
+    /// The cluster as it was identified, or `None` for the snapshot of a playbook.
+    pub seen: Option<KnownCluster>,
 }
 
 impl SnapshotMember {
+    /// Returns the fingerprint as a manifest has it, or `None` if the cluster was not identified.
+    pub(crate) fn fingerprint(&self) -> Option<ClusterFingerprint> {
+        Some(ClusterFingerprint {
+            ca_history: BTreeSet::new(),
+            peer_urls: BTreeSet::new(),
+            ..self.seen.as_ref()?.fingerprint.clone()
+        })
+    }
+
     /// Compares the members' data, and chooses among those that agree with a quorum. Returns `None` if no member answers.
     ///
     /// # Errors
@@ -133,6 +145,7 @@ impl SnapshotMember {
             members: view.members.iter().map(member_entry).collect(),
             without_majority: view.stale,
             comparison,
+            seen: None,
         })
     }
 }
@@ -179,7 +192,7 @@ pub async fn take_with_encryption(
     let new_set = IncompleteSet::new(root, "etcd", taken)?;
     let packer = SetPacker::new(&new_set, seal);
     let (snapshot, _) = receive_snapshot(&packer, etcd, source, sink).await?;
-    let manifest = SetManifest::from_snapshot(&new_set.set, taken, snapshot);
+    let manifest = SetManifest::from_snapshot(&new_set.set, taken, snapshot, source.fingerprint());
     packer.publish(new_set, manifest).await
 }
 
@@ -279,6 +292,8 @@ async fn describe_snapshot(
         members: source.members.clone(),
         hash_kv,
         comparison: source.comparison.clone(),
+        witness: source.seen.as_ref().and_then(|seen| seen.witness.clone()),
+        is_unchecked: source.seen.as_ref().is_some_and(|seen| seen.is_unchecked),
     })
 }
 

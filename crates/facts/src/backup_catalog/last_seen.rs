@@ -3,66 +3,73 @@
 
 use super::{ListedSet, SetCatalog, list_locations};
 use crate::cluster_identity::{self, find_fingerprint};
-use crate::etcd::status;
 use kopsrun_backup::store::ListingDepth;
 use kopsrun_backup::{BackupSet, ClusterFingerprint, KnownCluster};
 use kopsrun_step_engine::OperationError;
-use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::cluster_site::{BackupLocations, ClusterSite};
 
-/// Returns the last known state of the cluster on these `disks`, or `None` if nobody has seen it.
+/// Returns the last known state of the cluster on these `disks`, or `None` if no set that can be read
+/// shows it. A caller that needs to know asks the catalogue for the stores that have failed.
 pub async fn find_last_seen(
     site: &ClusterSite,
     disks: &[ClusterFingerprint],
 ) -> Result<Option<KnownCluster>, OperationError> {
     let own = cluster_identity::last_seen(site, disks)?;
+    Ok(compare_with_sets(own, &site.places(), disks).await?.0)
+}
+
+/// Returns the controller's `own` record, or the state of the latest set of these `disks` if that
+/// knows more. Also returns the errors of the stores.
+pub(super) async fn compare_with_sets(
+    own: Option<KnownCluster>,
+    places: &BackupLocations,
+    disks: &[ClusterFingerprint],
+) -> Result<(Option<KnownCluster>, Vec<OperationError>), OperationError> {
     if disks.iter().all(|disk| disk.peer_urls.is_empty()) {
-        return Ok(own);
+        return Ok((own, Vec::new()));
     }
 
     let is_wanted = |set: &BackupSet| {
-        find_fingerprint(set)
-            .is_some_and(|print| disks.iter().any(|disk| disk.has_same_machines(&print)))
+        !(set.manifest.snapshot.iter()).any(|snapshot| snapshot.is_unchecked)
+            && find_fingerprint(set)
+                .is_some_and(|print| disks.iter().any(|disk| disk.has_same_machines(&print)))
     };
-    let (listings, _) = list_locations(&site.places(), ListingDepth::Newest(&is_wanted)).await?;
-    let catalog = SetCatalog::new(&listings, Vec::new());
-    Ok(match catalog.find_latest_of(disks) {
+    let (listings, failures) = list_locations(places, ListingDepth::Newest(&is_wanted)).await?;
+    let catalog = SetCatalog::new(&listings, failures);
+    let known = match catalog.find_latest_of(disks) {
         Some(set) => Some(merge_records(own, set)),
         None => own,
-    })
-}
-
-/// Refuses like [`cluster_identity::check_known_data`], by what the sets in the stores know. An etcd
-/// that can't be reached is left to the backup itself.
-pub async fn check_stored_data(site: &ClusterSite) -> Result<(), OperationError> {
-    let Ok((etcd, _)) = status::open(site).await else {
-        return Ok(());
     };
-    let machines = cluster_identity::live(&etcd, 0).await;
-    let Ok(Some(before)) = find_last_seen(site, &[machines]).await else {
-        return Ok(());
-    };
-
-    // The revision is read last, because another controller may take a set at any time.
-    let Ok(view) = etcd.cluster_view().await else {
-        return Ok(());
-    };
-    let now = cluster_identity::read_live_cluster(&etcd, &view).await;
-    if cluster_identity::has_lost_data(&etcd, &before, &now, &view).await {
-        return Err(cluster_identity::refuse_lost_data(&before, &now));
-    }
-    Ok(())
+    Ok((known, catalog.store_failures))
 }
 
 impl SetCatalog {
     /// Returns the set that was taken last of the machines with these fingerprints, whatever data they
-    /// had. So an operator's consent to other data ends the alarm on all controllers.
+    /// had. So an operator's consent to other data ends the alarm on all controllers. An unchecked set
+    /// counts only if it evidently continues the last checked one.
     pub fn find_latest_of(&self, prints: &[ClusterFingerprint]) -> Option<&ListedSet> {
-        let mut sets = self.sets.iter();
-        sets.rfind(|set| {
-            prints
-                .iter()
-                .any(|print| print.has_same_machines(&set.cluster))
+        let is_of_machines = |set: &&ListedSet| {
+            let mut prints = prints.iter();
+            prints.any(|print| print.has_same_machines(&set.cluster))
+        };
+        let sets = self.sets.iter().filter(is_of_machines);
+        sets.reduce(|latest, set| {
+            if set.is_unchecked && !set.continues(latest) {
+                latest
+            } else {
+                set
+            }
         })
+    }
+}
+
+impl ListedSet {
+    /// Returns true if this set can't be that of an emptied or replaced etcd, unless `earlier` is.
+    fn continues(&self, earlier: &Self) -> bool {
+        let uid = &self.cluster.kube_system_uid;
+        self.revision >= earlier.revision
+            && *uid == earlier.cluster.kube_system_uid
+            && (uid.is_some() || self.cluster_id != earlier.cluster_id)
     }
 }
 
@@ -70,14 +77,18 @@ fn merge_records(own: Option<KnownCluster>, set: &ListedSet) -> KnownCluster {
     let mut known = KnownCluster {
         at: set.taken,
         revision: set.revision,
+        witness: set.witness.clone(),
+        is_unchecked: set.is_unchecked,
         ..KnownCluster::from(set.cluster.clone())
     };
     match own {
         None => known,
+        Some(own) if own.is_unchecked && set.taken < own.at => known,
         Some(own) if own.at >= set.taken || own.revision >= set.revision => own,
         Some(own) if own.fingerprint.etcd_cluster_id == set.cluster_id => KnownCluster {
             at: set.taken,
             revision: set.revision,
+            witness: own.witness.or(known.witness),
             ..own
         },
         Some(own) => {
@@ -117,5 +128,41 @@ mod tests {
                 .earlier
                 .contains(&own.fingerprint.etcd_cluster_id)
         );
+    }
+
+    #[test]
+    fn a_set_that_was_taken_without_the_stores_hides_no_loss() {
+        let take = |second: i64, uid: &str, is_unchecked: bool| ListedSet {
+            taken: Timestamp::from_second(second).expect("a time"),
+            cluster: ClusterFingerprint {
+                authorities: [("/ca.crt".to_owned(), "key".to_owned())].into(),
+                peer_urls: ["https://node1:2380".to_owned()].into(),
+                kube_system_uid: Some(uid.to_owned()),
+                ..ClusterFingerprint::default()
+            },
+            revision: second,
+            is_unchecked,
+            ..ListedSet::default()
+        };
+        let find_latest = |later: ListedSet| {
+            let machines = [later.cluster.clone()];
+            let catalog = SetCatalog {
+                sets: vec![take(1, "real", false), later],
+                ..SetCatalog::default()
+            };
+            catalog.find_latest_of(&machines).map(|set| set.revision)
+        };
+
+        assert_eq!(find_latest(take(2, "emptied", true)), Some(1));
+        assert_eq!(find_latest(take(2, "real", true)), Some(2));
+        assert_eq!(find_latest(take(2, "consented", false)), Some(2));
+
+        let own = KnownCluster {
+            at: Timestamp::MAX,
+            is_unchecked: true,
+            ..KnownCluster::from(take(2, "emptied", true).cluster)
+        };
+        let known = merge_records(Some(own), &take(1, "real", false));
+        assert_eq!(known.fingerprint.kube_system_uid.as_deref(), Some("real"));
     }
 }

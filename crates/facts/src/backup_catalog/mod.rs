@@ -1,11 +1,13 @@
 //! The catalogue of backup sets: the one answer to which sets exist, where, and in which state.
 //! A location or a set that can't be read is part of that answer.
 
+mod known_data;
 mod last_seen;
 mod locations;
 mod newer_data;
 
-pub use last_seen::{check_stored_data, find_last_seen};
+pub use known_data::{HistoryCheck, check_known_data};
+pub use last_seen::find_last_seen;
 pub use locations::{
     LocationListing, SetCopies, find_damage, find_set, list_locations, merge_listings,
 };
@@ -17,6 +19,7 @@ use kopsrun_backup::store::ListingDepth;
 use kopsrun_backup::{
     BackupSet, ClusterFingerprint, DrillVerification, KnownCluster, SetDirectory, find_stamp,
 };
+use kopsrun_cluster::etcd::data_witness::DataWitness;
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::BackupLocations;
 use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
@@ -81,6 +84,15 @@ pub struct ListedSet {
     /// The version of the API servers, or `None` if the set doesn't record it.
     #[serde(default)]
     pub kubernetes_version: Option<String>,
+    /// True if the set has no files of any host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_only_snapshot: bool,
+    /// True if the data was not compared with the earlier sets in all stores.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unchecked: bool,
+    /// Tells the set's data from that of an emptied etcd. It is not recorded.
+    #[serde(skip)]
+    pub witness: Option<DataWitness>,
 }
 
 impl SetCatalog {
@@ -186,7 +198,8 @@ impl SetCatalog {
         self.sets.iter().filter(|set| set.taken > time).collect()
     }
 
-    /// Returns the sets of `cluster`, the oldest first. `None` stands for a cluster that doesn't
+    /// Returns the sets that can be restored on `cluster` as it is, the oldest first. To compare data,
+    /// use [`Self::list_history`]. `None` stands for a cluster that doesn't
     /// answer and that this controller has never seen. It has no sets.
     pub fn list_sets_of(&self, cluster: Option<&KnownCluster>) -> Vec<&ListedSet> {
         let Some(cluster) = cluster else {
@@ -240,6 +253,9 @@ impl ListedSet {
                 .is_some_and(|verification| set.lacks_api_check(verification)),
             lacks_control_plane: set.manifest.lacks_control_plane(),
             lacks_essentials: set.manifest.lacks_essentials(),
+            has_only_snapshot: set.manifest.nodes.is_empty(),
+            is_unchecked: snapshot.is_unchecked,
+            witness: snapshot.witness.clone(),
             has_failed: copies.failed.is_some(),
             verification,
         })

@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use kopsrun_backup::{ClusterFingerprint, KnownCluster, find_stamp};
 use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::wording::list_some;
+use std::collections::BTreeSet;
 
 impl ListedSet {
     /// Returns a key that is greatest for the set with the newest data. Among equal data, a
@@ -55,8 +56,15 @@ impl SetCatalog {
                     .as_ref()
                     .is_some_and(|own| own.matches_fingerprint(&set.cluster))
         };
+        // A cluster that is created again on the same machines has the old ID, but another UID.
+        let known_uid = known.and_then(|known| known.fingerprint.kube_system_uid.as_ref());
+        let is_other = |set: &ListedSet| {
+            let uids = known_uid.zip(set.cluster.kube_system_uid.as_ref());
+            uids.is_some_and(|(known, uid)| known != uid)
+        };
         let sets = self.sets.iter();
-        sets.filter(|set| is_related(set) || is_of(set)).collect()
+        sets.filter(|set| is_of(set) || is_related(set) && !is_other(set))
+            .collect()
     }
 
     /// Returns a LOST note for each source that has, or may have, data that is not in the data up to
@@ -83,6 +91,14 @@ impl SetCatalog {
             ));
         }
 
+        let unidentified = self.list_unidentified_sets(sets, revision);
+        if !unidentified.is_empty() {
+            let names = list_some(unidentified);
+            notes.push(format!(
+                "newer data, if it is in a snapshot of these machines with another etcd cluster ID: {names}"
+            ));
+        }
+
         for why in &self.store_failures {
             let why = &why.message;
             notes.push(format!(
@@ -101,5 +117,58 @@ impl SetCatalog {
 
         let notes = notes.iter();
         notes.map(|note| PlanImpact::Lost.describe(note)).collect()
+    }
+
+    /// Returns the names of the sets beyond `revision` that may belong with `sets`, the newest first.
+    /// They have a member's address in common, but neither a UID nor a CA that could tell.
+    fn list_unidentified_sets(&self, sets: &[&ListedSet], revision: i64) -> Vec<&String> {
+        let own: BTreeSet<&String> = sets.iter().map(|set| &set.name).collect();
+        let urls = sets.iter().flat_map(|set| &set.cluster.peer_urls);
+        let urls: BTreeSet<&String> = urls.collect();
+        let may_belong = |set: &&ListedSet| {
+            let print = &set.cluster;
+            set.revision > revision
+                && !own.contains(&set.name)
+                && print.kube_system_uid.is_none()
+                && print.authorities.is_empty()
+                && print.peer_urls.iter().any(|url| urls.contains(url))
+        };
+        let found = self.sets.iter().rev().filter(may_belong);
+        found.map(|set| &set.name).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_newer_snapshot_that_has_only_an_unknown_id_is_named() {
+        let take = |name: &str, host: &str, revision: i64| ListedSet {
+            name: name.to_owned(),
+            cluster: ClusterFingerprint {
+                etcd_cluster_id: name.to_owned(),
+                peer_urls: [format!("https://{host}:2380")].into(),
+                ..ClusterFingerprint::default()
+            },
+            revision,
+            ..ListedSet::default()
+        };
+        let catalog = SetCatalog {
+            sets: vec![
+                take("known", "node1", 5),
+                take("restored", "node1", 900),
+                take("elsewhere", "node9", 900),
+            ],
+            ..SetCatalog::default()
+        };
+        let sets = catalog.list_history(None, &[catalog.sets[0].cluster.clone()]);
+
+        let notes = catalog.describe_newer_data(&sets, 5);
+
+        assert!(
+            matches!(&notes[..], [note] if note.ends_with("cluster ID: restored")),
+            "{notes:?}"
+        );
     }
 }

@@ -87,10 +87,8 @@ fn describe_upgrade(
     state: &ClusterState,
 ) -> PlanResult<Option<String>> {
     let has_run = has_run_since(set, upgrade::COMMAND, state);
-    let print = set.cluster.as_ref();
-    let uid = print.and_then(|print| print.kube_system_uid.as_ref());
-    let mut later = state.all_sets()?.list_later_sets(set.taken);
-    later.retain(|other| uid.is_some() && uid == other.cluster.kube_system_uid.as_ref());
+    let mut later = state.all_sets()?.list_history(None, set.cluster.as_slice());
+    later.retain(|other| other.taken > set.taken);
 
     let newer = later.iter().rev().find_map(|other| {
         let own = ReleaseVersion::parse(other.kubernetes_version.as_deref()?)?;

@@ -135,7 +135,7 @@ pub(super) async fn rescue(
         content,
         snapshot_manifest: Box::new(snapshot_manifest),
     };
-    let set = backup::take_set(&cx.site, &create, origin, None, cx).await?;
+    let set = backup::take_set(&cx.site, &create, origin, cx).await?;
     drill::drill(&cx.site, &set, &wanted, cx).await?;
     Ok(set.manifest.set)
 }
@@ -266,6 +266,8 @@ async fn describe(
         raft_index: survivor.position.index,
         without_majority: true,
         comparison: None,
+        witness: None,
+        is_unchecked: false,
         hash_kv: hash.map(|(hash, compact_revision)| HashKv {
             revision: checked.summary.revision,
             compact_revision,

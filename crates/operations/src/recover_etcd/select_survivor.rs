@@ -102,7 +102,7 @@ pub(super) fn select_survivor(
         // Without --from, the assessment has chosen this member, and has said all that.
         if from.is_some() {
             let catalog = state.all_sets()?;
-            let sets = catalog.list_sets_of(seen);
+            let sets = catalog.list_history(seen, &[]);
             notes.extend(catalog.describe_newer_data(&sets, database.revision));
             notes.extend(describe_longer_logs(&logs, best));
         }

@@ -1,9 +1,10 @@
 //! Plans a recovery after etcd has lost its data, and has started again empty.
 
 use super::without_quorum::{choose_newest_data, choose_verified_data};
-use super::{DisasterFacts, RecoveryAction, describe_source};
+use super::{DisasterFacts, RecoveryAction, RecoveryPlan, describe_source};
 use crate::restore_etcd::emptied_member::{find_emptied_revision, is_emptied_disk};
 use crate::restore_etcd::facts::RestoreIntent;
+use kopsrun_facts::backup_catalog::ListedSet;
 use kopsrun_facts::cluster_identity::has_lost_kube_system;
 use kopsrun_facts::etcd::detect_quorum::AnsweringMajority;
 use kopsrun_facts::etcd::inspect_member_machine::DataDirState;
@@ -67,7 +68,7 @@ impl DisasterFacts<'_> {
         notes: &mut Vec<String>,
     ) -> PlanResult<RecoveryAction> {
         let finding = format!("etcd on {host} has lost the cluster's data, and has started empty");
-        let Some(set) = self.choose_intact_set(choose_verified_data, notes)? else {
+        let Some(set) = self.choose_intact_set(|sets| self.choose_before_loss(sets), notes)? else {
             return Err(self.refuse_without_set(&finding)?.into());
         };
         let purpose = "or see what the backup would lose";
@@ -85,6 +86,29 @@ impl DisasterFacts<'_> {
             ));
         }
         Ok(RecoveryAction::RestoreOverEmptied(set.name.clone()))
+    }
+
+    /// Returns the verified set with the newest data, but none that may be of the emptied member.
+    fn choose_before_loss<'s>(&self, sets: &[&'s ListedSet]) -> Option<&'s ListedSet> {
+        let mut sets = sets.to_vec();
+        sets.retain(|set| {
+            !set.is_unchecked || self.known.is_none_or(|known| set.taken <= known.at)
+        });
+        choose_verified_data(&sets)
+    }
+
+    /// Adds a problem for each store that can't be listed, if nothing else shows what the cluster had.
+    pub(super) fn check_unread_stores(&self, plan: &mut RecoveryPlan) -> PlanResult<()> {
+        if self.known.is_some_and(|known| !known.is_unchecked) || self.site.stores.is_empty() {
+            return Ok(());
+        }
+        for why in &self.state.all_sets()?.store_failures {
+            plan.problems.push(OperatorHint::from(format!(
+                "whether etcd has lost data is unknown, because a store can't be listed: {}",
+                why.message
+            )));
+        }
+        Ok(())
     }
 
     /// Returns the refusal for a controller without a verified set. It suggests no drill, because

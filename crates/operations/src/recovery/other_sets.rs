@@ -55,7 +55,7 @@ impl<'a> DisasterFacts<'a> {
     pub(super) fn refuse_without_data(&self) -> PlanResult<OperationError> {
         let catalog = self.state.all_sets()?;
         let sets = match self.known {
-            Some(_) => catalog.list_sets_of(self.known),
+            Some(_) => self.list_sets()?,
             None => catalog.list_later_sets(Timestamp::MIN),
         };
 

@@ -195,7 +195,7 @@ impl DisasterFacts<'_> {
         if plan.actions.is_empty() && plan.problems.is_empty() {
             self.plan_for_api_servers(view, plan)?;
         }
-        Ok(())
+        self.check_unread_stores(plan)
     }
 
     /// Plans to start, remove and replace members, and to clear a NOSPACE alarm.

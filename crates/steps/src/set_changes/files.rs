@@ -190,15 +190,13 @@ fn find_later_set<'a>(
     known: Option<&KnownCluster>,
     state: &'a ClusterState,
 ) -> PlanResult<Option<&'a BackupSet>> {
-    let print = set.manifest.cluster.as_ref();
-    let uid = print.and_then(|print| print.kube_system_uid.as_ref());
-    let mut later = state.all_sets()?.list_later_sets(set.manifest.taken);
+    let known = known.filter(|known| is_set_of(set, known));
+    let print = set.manifest.cluster.as_slice();
+    let mut later = state.all_sets()?.list_history(known, print);
     later.retain(|other| {
-        let has_same_uid = uid.is_some() && uid == other.cluster.kube_system_uid.as_ref();
-        let is_known = known.is_some_and(|known| {
-            is_set_of(set, known) && known.matches_fingerprint(&other.cluster)
-        });
-        !other.cluster.authorities.is_empty() && (has_same_uid || is_known)
+        other.taken > set.manifest.taken
+            && !other.has_only_snapshot
+            && !other.cluster.authorities.is_empty()
     });
 
     // A set that can't be downloaded must not prevent the restore of an older one.

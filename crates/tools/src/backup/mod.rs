@@ -22,10 +22,11 @@ use futures::future::join_all;
 use kopsrun_backup::{
     BackupSet, CLUSTER_KIND, FullBackup, NodeSources, SetEncryption, SnapshotSource,
 };
+use kopsrun_cluster::RemoteHostError;
 use kopsrun_cluster::machine::layout::{
     CONTROL_PLANE_SETTINGS, KUBESPRAY_SETTINGS, MACHINE_SETTINGS, NODE_SETTINGS,
 };
-use kopsrun_cluster::{RemoteHostError, etcd::kube_object};
+use kopsrun_facts::backup_catalog::HistoryCheck;
 use kopsrun_facts::certs::etcd_files::{self, EtcdFileScope};
 use kopsrun_facts::cluster_identity;
 use kopsrun_journal::EventSink;
@@ -46,9 +47,10 @@ pub struct CreateBackupOptions {
 pub async fn create(
     site: &ClusterSite,
     what: &CreateBackupOptions,
+    check: HistoryCheck,
     sink: &dyn EventSink,
 ) -> Result<BackupSet, OperationError> {
-    create_of_kind(site, what, CLUSTER_KIND, sink).await
+    create_of_kind(site, what, CLUSTER_KIND, check, sink).await
 }
 
 /// Does the work of [`create`]. The name of the set begins with `kind`.
@@ -56,17 +58,16 @@ async fn create_of_kind(
     site: &ClusterSite,
     what: &CreateBackupOptions,
     kind: &str,
+    check: HistoryCheck,
     sink: &dyn EventSink,
 ) -> Result<BackupSet, OperationError> {
-    let (etcd, source) = snapshot::choose(site, sink).await?;
-    let namespace = etcd.get(kube_object::KUBE_SYSTEM).await.ok().flatten();
-    let uid = namespace.and_then(|value| kube_object::uid(&value));
+    let (etcd, source) = snapshot::choose(site, check, sink).await?;
     let origin = SnapshotSource::Member {
         etcd: &etcd,
         source: &source,
     };
-    let set = take_set_of_kind(site, what, kind, origin, uid, sink).await?;
-    cluster_identity::note_seen(site, &etcd, &source, sink).await;
+    let set = take_set_of_kind(site, what, kind, origin, sink).await?;
+    cluster_identity::note_seen(site, &source, sink);
     Ok(set)
 }
 
@@ -75,10 +76,9 @@ pub async fn take_set(
     site: &ClusterSite,
     what: &CreateBackupOptions,
     origin: SnapshotSource<'_>,
-    kube_system_uid: Option<String>,
     sink: &dyn EventSink,
 ) -> Result<BackupSet, OperationError> {
-    take_set_of_kind(site, what, CLUSTER_KIND, origin, kube_system_uid, sink).await
+    take_set_of_kind(site, what, CLUSTER_KIND, origin, sink).await
 }
 
 async fn take_set_of_kind(
@@ -86,7 +86,6 @@ async fn take_set_of_kind(
     what: &CreateBackupOptions,
     kind: &str,
     origin: SnapshotSource<'_>,
-    kube_system_uid: Option<String>,
     sink: &dyn EventSink,
 ) -> Result<BackupSet, OperationError> {
     let roles = site.roles();
@@ -114,7 +113,6 @@ async fn take_set_of_kind(
         roles: &roles,
         servers: read_sources(site, &servers, is_serving, sink).await,
         workers: Box::pin(read_sources(site, &workers, is_serving, sink)),
-        kube_system_uid,
         seal: &what.seal,
     };
     let set = kopsrun_backup::take_complete(&site.backups, complete, sink).await?;

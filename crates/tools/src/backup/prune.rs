@@ -145,7 +145,7 @@ fn decide(
         candidates.push(PruneCandidate {
             taken: set.manifest.taken,
             verified: set.read_verification().is_some(),
-            complete: set.manifest.is_complete(),
+            complete: set.manifest.is_complete() && !set.manifest.may_be_emptied(),
             revision: set.manifest.revision(),
             hosts: archives.map(|archive| archive.node.clone()).collect(),
             missing_hosts: missing.map(|missing| missing.node.clone()).collect(),

@@ -3,6 +3,7 @@
 
 use super::drill::{self, DrillDepth, DrillPrograms};
 use kopsrun_backup::{BackupSet, KeyDirectory, SetEncryption};
+use kopsrun_facts::backup_catalog::HistoryCheck;
 use kopsrun_journal::EventSink;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::wording::count_of;
@@ -38,7 +39,13 @@ pub async fn take_set(cx: &RunContext, hosts: Vec<String>) -> Result<BackupSet, 
         more: Vec::new(),
         seal: choose_encryption(&cx.site, cx)?,
     };
-    Box::pin(super::create(&cx.site, &options, cx)).await
+    Box::pin(super::create(
+        &cx.site,
+        &options,
+        HistoryCheck::OnController,
+        cx,
+    ))
+    .await
 }
 
 /// Does the work of [`take_verified`], and has an API server read all Secrets with the set's own

@@ -5,6 +5,7 @@ use futures::future::join_all;
 use kopsrun_backup::snapshot::{self, SnapshotMember, check};
 use kopsrun_backup::{BackupError, BackupSet, DecryptionKeys, PlainFile, SetEncryption, manifest};
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
+use kopsrun_facts::backup_catalog::{HistoryCheck, check_known_data};
 use kopsrun_facts::cluster_identity;
 use kopsrun_facts::etcd::stored_data;
 use kopsrun_facts::etcd::{corruption, status};
@@ -18,14 +19,13 @@ use std::path::PathBuf;
 pub async fn take(
     site: &ClusterSite,
     seal: &SetEncryption,
+    check: HistoryCheck,
     sink: &dyn EventSink,
 ) -> Result<BackupSet, OperationError> {
-    let (etcd, source) = choose(site, sink).await?;
-    let (set, _) = tokio::join!(
-        snapshot::take_with_encryption(&site.backups, &etcd, &source, seal, sink),
-        cluster_identity::note_seen(site, &etcd, &source, sink)
-    );
-    Ok(set?)
+    let (etcd, source) = choose(site, check, sink).await?;
+    let set = snapshot::take_with_encryption(&site.backups, &etcd, &source, seal, sink).await?;
+    cluster_identity::note_seen(site, &source, sink);
+    Ok(set)
 }
 
 /// Creates a backup set from a snapshot that another program took. The cluster may be down.
@@ -50,6 +50,7 @@ pub async fn import(
 /// hosts, alarms, a lost quorum and the chosen member. Refuses an etcd that has started empty.
 pub async fn choose(
     site: &ClusterSite,
+    check: HistoryCheck,
     sink: &dyn EventSink,
 ) -> Result<(EtcdCluster, SnapshotMember), OperationError> {
     let (etcd, closed) = status::open(site).await?;
@@ -65,8 +66,8 @@ pub async fn choose(
         note(MessageLevel::Warning, text);
     }
 
-    let source = source(&etcd, &view, sink).await?;
-    Box::pin(cluster_identity::check_known_data(site, &etcd, &view)).await?;
+    let mut source = source(&etcd, &view, sink).await?;
+    source.seen = Some(Box::pin(check_known_data(site, &etcd, &view, check)).await?);
     if source.without_majority {
         let text = "quorum is lost: the latest writes may be missing from this snapshot";
         note(MessageLevel::Warning, text.to_owned());

@@ -130,6 +130,7 @@ fn remember(restore: &RestoreContext, view: &ClusterView) -> Result<(), Operatio
     let status = || view.members.iter().filter_map(|s| s.status.as_ref());
     let now = KnownCluster {
         witness: None,
+        is_unchecked: false,
         at: Timestamp::now(),
         fingerprint,
         earlier,

@@ -9,6 +9,7 @@ use jiff::SignedDuration;
 use kopsrun_backup::snapshot::history::{ObjectHistory, ObjectKey};
 use kopsrun_backup::{BackupSet, HISTORY_KIND};
 use kopsrun_facts::api_resources::list_resources;
+use kopsrun_facts::backup_catalog::HistoryCheck;
 use kopsrun_facts::{cluster_identity, node};
 use kopsrun_journal::EventSink;
 use kopsrun_step_engine::cluster_site::ClusterSite;
@@ -51,7 +52,14 @@ pub async fn save_history(
         seal: safety_set::choose_encryption(site, sink)?,
     };
 
-    let mut set = Box::pin(create_of_kind(site, &options, HISTORY_KIND, sink)).await?;
+    let mut set = Box::pin(create_of_kind(
+        site,
+        &options,
+        HISTORY_KIND,
+        HistoryCheck::OnController,
+        sink,
+    ))
+    .await?;
     if let Some(earlier) = Box::pin(find_equal_set(site, &set)).await {
         set.remove()?;
         set = earlier;

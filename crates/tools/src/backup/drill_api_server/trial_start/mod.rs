@@ -24,6 +24,7 @@ use kopsrun_cluster::{ReleaseVersion, RemoteHost, quote};
 use kopsrun_connection::HostTunnel;
 use kopsrun_facts::api_requests::ClientCredentials;
 use kopsrun_facts::api_resources::list_resources;
+use kopsrun_facts::backup_catalog::HistoryCheck;
 use kopsrun_facts::configuration::pod::{list_probes, read_config};
 use kopsrun_facts::configuration::update::FileUpdate;
 use kopsrun_facts::controllers;
@@ -214,7 +215,8 @@ impl TrialStart {
         site: &ClusterSite,
         wait: WaitControl<'_>,
     ) -> Result<String, OperationError> {
-        let (etcd, source) = snapshot::choose(site, &kopsrun_journal::NullSink).await?;
+        let (etcd, source) =
+            snapshot::choose(site, HistoryCheck::OnController, &kopsrun_journal::NullSink).await?;
         let (file, into) = PlainFile::create(&site.backups)?;
         let failed = |why: &dyn std::fmt::Display| {
             OperationError::new(format!("no snapshot can be taken: {why}"))
