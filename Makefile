@@ -79,11 +79,11 @@ lab: setup  ## what the machines of make test are made of: images, etcd, Kuberne
 
 # Ahead of the tests, whose time limits have no room for it.
 lab-built: root lab
-	@for version in 3.5.37 36 37; do ./lab/lab fetch-etcd $$version; done >/dev/null; ./lab/lab fetch-kubernetes v1.35.11 >/dev/null
+	@for version in 3.5.37 36 37; do ./lab/lab fetch-etcd $$version; done >/dev/null
 
 test: programs lab  ## for every change: all that needs no machine and, as root, each operation once on real machines
-test-full: root programs lab-built  ## the same and every other scenario once (as root); AGAIN=1: only what has not passed with this code
-test-long: root programs lab  ## the matrices: kills at each step, all versions (as root, hours); SHARD=3/12: the third of twelve parts
+test-full: root programs lab-built  ## the same, all journeys, and the scenarios on etcd and plain hosts (as root); AGAIN=1: only what has not passed with this code
+test-long: root programs lab  ## the check of a release: other layouts, systems and versions, kills at each step (as root, hours); SHARD=3/12: the third of twelve parts
 test test-full test-long:
 	@unset MAKEFLAGS MAKELEVEL MFLAGS; \
 	if [ "$(IS_ROOT)" ]; then trap './lab/lab down --like $(TEST_LABS)' EXIT; ./lab/lab down --like $(TEST_LABS); ./lab/lab tidy; fi; \
@@ -130,10 +130,12 @@ cast: root $(DEMO_BUILD)  ## record the demo: docs/demo.cast for asciinema, docs
 	cp $(TARGET)/demo.cast docs/demo.cast
 	termtosvg render docs/demo.cast docs/demo.svg --template window_frame --min-frame-duration 200 --max-frame-duration 3000 --loop-delay 6000
 
-lint: setup  ## formatting, clippy, licences, workflows
+lint: setup  ## formatting, clippy, links in doc comments, new Python and Go, licences, workflows
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --quiet -- -D warnings
 	cargo clippy --no-default-features --package kopsrun --package kopsrun-workspace-hack --quiet -- -D warnings
+	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --lib --no-deps --document-private-items --quiet
+	./.ci/lint-scripts
 	./.ci/deny
 	actionlint
 

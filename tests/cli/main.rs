@@ -20,6 +20,7 @@ mod idioms;
 mod init_import;
 mod inventory_vault;
 mod layers;
+mod lint_scripts;
 mod losses;
 mod names;
 mod operation_playbooks;
