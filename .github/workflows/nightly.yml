@@ -1,4 +1,4 @@
-# Every night: each scenario once, and the matrices in shards. See CONTRIBUTING.md.
+# Every night: the whole proof, and a release's check in shards. See tests/README.md.
 name: nightly
 on:
   schedule:
@@ -17,7 +17,7 @@ jobs:
   test-full:
     runs-on: ubuntu-24.04
     # Longer than the builds and nextest's own limit, which still names the tests that failed.
-    timeout-minutes: 270
+    timeout-minutes: 210
     # The lab needs Debian and root. Its disks are overlays, which can't lie on the container's own overlay.
     container: &debian
       image: buildpack-deps:bookworm

@@ -177,6 +177,8 @@ fn links_of_the_documentation_lead_somewhere() {
         "README.md",
         "ARCHITECTURE.md",
         "lab/README.md",
+        "tests/README.md",
+        "tests/further-checks.md",
         "CONTRIBUTING.md",
         "CHANGELOG.md",
         "SECURITY.md",

@@ -1,12 +1,11 @@
-//! The scenarios of `make test`: each operation once, in its ordinary case, and then the question whether the whole cluster works.
-//! To start a cluster costs as much as an operation, so one scenario has several. Refusals, kills and faults are in `make test-full`.
+//! Each operation once, in its ordinary case: the chapters of `make test`, and one scenario on etcd alone.
 
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::disasters::newest_set;
 use crate::machines::empty::EmptyMachines;
-use crate::machines::kubernetes::{KubeCluster, NEW, NODES, OLD, ONE_PLANE, PLANES};
+use crate::machines::kubernetes::{KubeCluster, NEW, OLD, PLANES};
 use crate::machines::{FinishedCommand, LOSE, TestLab};
-use crate::nodes::{arrange, falls_silent, while_a_service_goes_on};
+use crate::nodes::{arrange, falls_silent};
 
 /// Runs these words, which must succeed.
 #[track_caller]
@@ -14,19 +13,12 @@ fn run(lab: &TestLab, line: &str) -> FinishedCommand {
     lab.succeed(&Vec::from_iter(line.split(' ')))
 }
 
-#[test]
-fn dead_nodes_are_replaced_and_a_scheduled_snapshot_allows_an_upgrade() {
-    while_a_service_goes_on(KubeCluster::of("jobs", OLD), &[], |cluster| {
-        let check = ClusterCheck::new(cluster, &PLANES, &NODES).with_known_fault(STORED_LEARNER);
-        run_case!(replace_dead_control_plane_node(cluster));
-        check.assert_healthy("a control-plane node's replacement");
-        run_case!(take_scheduled_snapshot(&cluster.0));
-        run_case!(upgrade_with_limit(cluster));
-        check.assert_healthy("an upgrade");
-    });
+pub fn scheduled_snapshot_allows_an_upgrade(cluster: &KubeCluster) {
+    take_scheduled_snapshot(&cluster.0);
+    upgrade_with_limit(cluster);
 }
 
-fn replace_dead_control_plane_node(cluster: &KubeCluster) {
+pub fn replace_dead_control_plane_node(cluster: &KubeCluster) {
     let lab = &cluster.0;
     let member = || {
         let members = lab.etcdctl("node2", &["member", "list"]);
@@ -75,45 +67,38 @@ fn upgrade_with_limit(cluster: &KubeCluster) {
     run(lab, "backup show latest").says(0, &["VERIFIED"]);
 }
 
-#[test]
-fn workers_are_replaced_added_patched_healed_and_removed() {
-    let cluster = KubeCluster::with_one_plane("everyworker");
-    while_a_service_goes_on(cluster, &["node7"], |cluster| {
-        let lab = &cluster.0;
-        run_case!(replace_dead_worker(cluster));
-        ClusterCheck::new(cluster, &["node1"], &ONE_PLANE).assert_healthy("a worker's replacement");
-        lab.kopsrun(&["doctor"])
-            .is_shown_in("loss-forecast.md", "kopsrun doctor -i inventory.yml");
-
-        arrange(lab, &["node1"], &["node4", "node5", "node6", "node7"], &[]);
-        run(lab, "add-node node7 --yes")
-            .is_shown_in("nodes.md", "kopsrun add-node node7 -i inventory.yml --yes");
-        run_case!(patch_and_reboot(lab, "node7"));
-        run_case!(crate::healing::a_stopped_kubelet_is_started(
-            cluster, "node7"
-        ));
-        run(lab, "node drain node5 --yes").is_shown_in(
-            "nodes.md",
-            "kopsrun node drain node5 -i inventory.yml --yes",
-        );
-        assert_eq!(
-            (cluster.cordoned("node5"), cluster.pods_on("node5")),
-            (true, 0)
-        );
-        run_case!(crate::fencing::running_node_is_fenced_and_comes_back(
-            cluster, "node5"
-        ));
-        run(lab, "node uncordon node5");
-        run(lab, "remove-node node6 --yes").is_shown_in(
-            "nodes.md",
-            "kopsrun remove-node node6 -i inventory.yml --yes",
-        );
-        ClusterCheck::new(cluster, &["node1"], &["node1", "node4", "node5", "node7"])
-            .assert_healthy("an addition, a patch, healing, a drain and a removal");
-    });
+pub fn add_patch_heal_and_remove_workers(cluster: &mut KubeCluster) {
+    cluster.0.more(&["node7"]);
+    let lab = &cluster.0;
+    arrange(lab, &["node1"], &["node4", "node5", "node6", "node7"], &[]);
+    run(lab, "add-node node7 --yes")
+        .is_shown_in("nodes.md", "kopsrun add-node node7 -i inventory.yml --yes");
+    run_case!(patch_and_reboot(lab, "node7"));
+    run_case!(crate::healing::a_stopped_kubelet_is_started(
+        cluster, "node7"
+    ));
+    run(lab, "remove-node node6 --yes").is_shown_in(
+        "nodes.md",
+        "kopsrun remove-node node6 -i inventory.yml --yes",
+    );
 }
 
-fn replace_dead_worker(cluster: &KubeCluster) {
+pub fn drain_and_fence_worker(cluster: &KubeCluster) {
+    let lab = &cluster.0;
+    lab.kopsrun(&["doctor"])
+        .is_shown_in("loss-forecast.md", "kopsrun doctor -i inventory.yml");
+    run(lab, "node drain node5 --yes").is_shown_in(
+        "nodes.md",
+        "kopsrun node drain node5 -i inventory.yml --yes",
+    );
+    assert!(cluster.cordoned("node5"));
+    assert_eq!(cluster.pods_on("node5"), 0);
+
+    crate::fencing::running_node_is_fenced_and_comes_back(cluster, "node5");
+    run(lab, "node uncordon node5");
+}
+
+pub fn replace_dead_worker(cluster: &KubeCluster) {
     let lab = &cluster.0;
     run(lab, "node label node4 disk=ssd");
     lab.run(&["replace", "node4"]);
@@ -154,25 +139,27 @@ fn change_alarm(lab: &TestLab, action: &str) {
     assert!(lab.sh("node1", &script).contains("NOSPACE"));
 }
 
-/// With kubeadm's layout. The other scenarios here have kubespray's.
-/// Proves docs/security.md: "Root on a worker does not get his CA, flags or files in a rebuilt cluster or a drill".
-#[test]
-fn empty_machines_become_a_cluster_that_is_rebuilt_after_a_fire() {
-    let nodes = ["node1", "node2"];
-    let lab = EmptyMachines::with_version("fire", NEW, &nodes[..1], &nodes[1..]).0;
-    let check = ClusterCheck::of(&lab, &nodes[..1], &nodes);
-    let kubectl = |line: &str| lab.patiently(&Vec::from_iter(format!("kubectl {line}").split(' ')));
+/// Makes a bundle, and then a cluster of empty machines. The first is its control-plane node.
+pub fn create_cluster(nodes: &[&str]) -> KubeCluster {
+    let machines = EmptyMachines::with_version("fire", NEW, &nodes[..1], &nodes[1..]);
+    let lab = &machines.0;
     run(
-        &lab,
-        "bundle --host node2 --output-dir bundles --image lab/idle:1",
+        lab,
+        "bundle --host node4 --output-dir bundles --image lab/idle:1",
     );
-    run(&lab, "apply --yes").is_shown_in("apply.md", "kopsrun apply -i inventory.yml --yes");
-    check.assert_healthy("apply");
-    crate::settings::settings_are_compared_and_one_is_changed(&lab);
+    run(lab, "apply --yes").is_shown_in("apply.md", "kopsrun apply -i inventory.yml --yes");
+    ClusterCheck::of(lab, &nodes[..1], nodes).assert_healthy("apply");
+    machines.into_cluster()
+}
 
+/// Proves docs/security.md: "Root on a worker does not get his CA, flags or files in a rebuilt cluster or a drill".
+pub fn cluster_is_rebuilt_after_a_fire(cluster: &KubeCluster) {
+    let lab = &cluster.0;
+    let nodes = ["node1", "node4"];
+    let kubectl = |line: &str| lab.patiently(&Vec::from_iter(format!("kubectl {line}").split(' ')));
     kubectl("create secret generic card --from-literal=pin=before-the-fire");
     kubectl("delete secret card");
-    run(&lab, "restore objects --deleted secret/card --yes")
+    run(lab, "restore objects --deleted secret/card --yes")
         .says(0, &["restored 1 object"])
         .is_shown_in(
             "undo-deletion.md",
@@ -184,35 +171,41 @@ fn empty_machines_become_a_cluster_that_is_rebuilt_after_a_fire() {
         kubectl(&format!("patch node {node} -p {patch}"));
     }
     let authority = lab.sh("node1", "cat /etc/kubernetes/pki/ca.crt");
+    lab.sh(
+        "node4",
+        "echo KUBELET_EXTRA_ARGS=--max-pods=77 >/etc/default/kubelet",
+    );
     // Root on the worker makes it look like a control plane with other keys.
-    lab.sh("node2", LOOK_LIKE_A_CONTROL_PLANE);
+    lab.sh("node4", LOOK_LIKE_A_CONTROL_PLANE);
     // The set holds an alarm, which must not stop the writes of the new cluster.
-    change_alarm(&lab, "ACTIVATE");
-    let taken = run(&lab, "backup create")
+    change_alarm(lab, "ACTIVATE");
+    let taken = run(lab, "backup create")
         .is_shown_in("backups.md", "kopsrun backup create -i inventory.yml")
         .text();
-    change_alarm(&lab, "DEACTIVATE");
+    change_alarm(lab, "DEACTIVATE");
     assert!(!taken.contains("audit-policy-file"), "{taken}");
     assert!(!taken.contains("INCOMPLETE"), "{taken}");
-    let set = newest_set(&lab);
+    let set = newest_set(lab);
     // A new cluster encrypts its Secrets, and the worker's forged keys don't count.
-    lab.kopsrun(&["backup", "create", "--limit", "node2"])
+    lab.kopsrun(&["backup", "create", "--limit", "node4"])
         .says(2, &["INCOMPLETE", "kube_control_plane", "secretbox:"]);
     kubectl("create configmap after-the-backup");
 
-    lab.run(&["replace", "node1", "node2"]);
-    lab.run(&["empty", "node1", "node2"]);
+    lab.run(&["replace", "node1", "node4"]);
+    lab.run(&["empty", "node1", "node4"]);
     // The fire took the package repository and the registry too.
     lab.set_variables("kube_bundle: bundles\n");
     for host in nodes {
-        crate::bundle::cut_off(&lab, host);
+        crate::bundle::cut_off(lab, host);
     }
-    let keys = "--accept-new-host-key=node1 --accept-new-host-key=node2";
-    run(&lab, &format!("rebuild {set} --yes {keys}")).says(0, &["the cluster is back"]).is_shown_in("rebuild.md", "kopsrun rebuild SET -i inventory.yml --accept-new-host-key node1 --accept-new-host-key node2 --yes");
+    let keys = "--accept-new-host-key=node1 --accept-new-host-key=node4";
+    run(lab, &format!("rebuild {set} --yes {keys}")).says(0, &["the cluster is back"]).is_shown_in("rebuild.md", "kopsrun rebuild SET -i inventory.yml --accept-new-host-key node1 --accept-new-host-key node2 --yes");
     let pin = kubectl("get secret card -o go-template={{.data.pin|base64decode}}");
     assert_eq!(pin, "before-the-fire");
     let marks = kubectl("get nodes -o jsonpath={..labels.rack}{..spec.providerID}");
     assert_eq!(marks, "a a");
+    let room = kubectl("get node node4 -o jsonpath={.status.capacity.pods}");
+    assert_eq!(room, "77");
     let secrets = kubectl("get secrets -n kube-system -o name");
     assert!(!secrets.contains("bootstrap-token-abcdef"), "{secrets}");
     assert_eq!(
@@ -224,7 +217,6 @@ fn empty_machines_become_a_cluster_that_is_rebuilt_after_a_fire() {
         "node1",
         "! grep -r -e forged -e audit-policy /etc/kubernetes",
     );
-    check.assert_healthy("the rebuild");
 }
 
 /// Snapshots, certificates, members, a restore, a cold start and a recovery are in `etcd_versions::etcd_3_5_16`.

@@ -29,7 +29,7 @@ fn cluster(name: &str, made: &[&str]) -> TestLab {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn a_cluster_of_kubeadm_grows() {
     let lab = cluster("kubeadm", &HOSTS[..1]);
 
@@ -50,7 +50,7 @@ fn a_cluster_of_kubeadm_grows() {
 
 /// The cluster's endpoint is the address of node1.
 #[test]
-#[ignore = "make test-full, and with every step in make test-long"]
+#[ignore = "make test-long"]
 fn a_cluster_of_kubeadm_loses_its_endpoint() {
     let mut lab = cluster("kubeadm-repair", &HOSTS);
     lab.more(&["node5"]);
@@ -115,7 +115,7 @@ fn a_cluster_of_kubeadm_loses_its_endpoint() {
 
 /// kubeadm takes a minute and a half for a control plane, so one is enough here: `make test-long` upgrades all, after a replacement.
 #[test]
-#[ignore = "make test-full, and with every step in make test-long"]
+#[ignore = "make test-long"]
 fn a_control_plane_of_kubeadm_is_upgraded() {
     let lab = cluster("kubeadm-upgrade", &HOSTS);
     lab.run(&["kubernetes-packages", "node2"]);
@@ -158,7 +158,7 @@ spec:
 
 /// Its static pods are taken away and come back, also when kopsrun is killed in between.
 #[test]
-#[ignore = "make test-full, and with every step in make test-long"]
+#[ignore = "make test-long"]
 fn a_cluster_of_kubeadm_is_restored() {
     let lab = cluster("kubeadm-restore", &HOSTS);
     let set = crate::disasters::proven_set(&lab);
@@ -185,7 +185,7 @@ fn a_cluster_of_kubeadm_is_restored() {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn a_cluster_of_kubeadm_is_recovered_on_empty_machines() {
     let lab = cluster("kubeadm-recover", &HOSTS);
     crate::disasters::proven_set(&lab);

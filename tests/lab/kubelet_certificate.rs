@@ -1,6 +1,6 @@
 //! A worker whose kubelet has missed the renewal of its client certificate. Needs root and the lab.
 
-use crate::machines::kubernetes::{KubeCluster, NEW};
+use crate::machines::kubernetes::KubeCluster;
 
 const CURRENT: &str = "/var/lib/kubelet/pki/kubelet-client-current.pem";
 
@@ -14,10 +14,7 @@ openssl ca -batch -notext -config conf -cert /etc/kubernetes/pki/ca.crt -keyfile
   -startdate 20200101000000Z -enddate 20210101000000Z -in request -out crt 2>/dev/null
 cat crt key";
 
-#[test]
-#[ignore = "make test-full"]
-fn an_expired_kubelet_certificate_is_named_and_renewed() {
-    let cluster = KubeCluster::of_kubeadm("kubelet-cert", NEW, &["node1", "node4"]);
+pub fn expired_one_is_named_and_renewed(cluster: &KubeCluster) {
     let lab = &cluster.0;
     let is_ready = || {
         let line = cluster.kubectl(&["get", "node", "node4", "--no-headers"]);

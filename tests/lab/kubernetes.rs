@@ -1,7 +1,7 @@
 //! Nodes of Kubernetes on six machines. Needs root and the lab.
 
 use crate::cluster_check::ClusterCheck;
-use crate::machines::kubernetes::{KubeCluster, NEW, NODES, PLANES, ReplicaWatch, WEB};
+use crate::machines::kubernetes::{KubeCluster, NEW, NODES, OLD, PLANES, ReplicaWatch};
 use crate::machines::{FinishedCommand, mode};
 use serde_json::Value;
 use std::fs;
@@ -11,39 +11,34 @@ fn json(ran: &FinishedCommand) -> Value {
     serde_json::from_str(&ran.stdout).unwrap_or_else(|error| panic!("{error}: {ran}"))
 }
 
+pub fn drains_keep_to_budgets_and_consent(cluster: &KubeCluster) {
+    run_case!(status_is_one_screen(cluster));
+    run_case!(other_programs_get_in(cluster));
+    run_case!(a_budget_that_allows_nothing_is_named(cluster));
+    run_case!(nothing_is_lost_without_consent(cluster));
+    cluster.kubectl(&["delete", "pod/alone"]);
+}
+
 #[test]
-#[ignore = "make test-full"]
-fn workers_are_drained_and_removed_while_a_service_goes_on() {
+#[ignore = "make test-long"]
+fn workers_are_removed_while_a_service_goes_on() {
     let cluster = KubeCluster::new("kubernetes");
-    let lab = &cluster.0;
-    run_case!(status_is_one_screen(&cluster));
-    // Applications run on the workers only.
-    for plane in PLANES {
-        let taint = "node-role.kubernetes.io/control-plane:NoSchedule";
-        lab.succeed(&["node", "taint", plane, taint]);
-    }
-    cluster.apply(WEB);
-    cluster.all_available();
-    run_case!(a_budget_that_allows_nothing_is_named(&cluster));
-    run_case!(nothing_is_lost_without_consent(&cluster));
+    cluster.serve_web();
     let watch = ReplicaWatch::start(&cluster);
     run_case!(a_drain_goes_on_without_the_api_server_that_it_began_with(
         &cluster
     ));
     run_case!(a_worker_is_removed_whenever_kopsrun_is_killed(&cluster));
-    let (fewest, seen) = watch.fewest();
-    assert!(
-        fewest >= 2 && seen > 3,
-        "{fewest} replicas at worst, {seen} states seen"
-    );
+    let (fewest, _) = watch.fewest();
+    assert!(fewest >= 2, "{fewest} replicas at worst");
+
     run_case!(a_dead_worker_is_removed(&cluster));
-    run_case!(other_programs_get_in(&cluster));
     ClusterCheck::new(&cluster, &PLANES, &NODES[..4]).assert_healthy("two workers have left");
     run_case!(a_stranger_begins_with_one_address(&cluster));
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn init_keeps_the_user_and_the_bastion_of_an_alias() {
     let mut cluster = KubeCluster::on("alias", NEW, &["node1", "node4"]);
     cluster.0.more(&["node9"]);
@@ -132,7 +127,7 @@ fn status_is_one_screen(cluster: &KubeCluster) {
         &[
             "node4  Ready, cordoned by ",
             "control-plane,etcd",
-            NEW,
+            OLD,
             "6 of 6 nodes ready",
             "3 of 3 voters healthy, failure tolerance 1",
             "the first expires in",
@@ -327,7 +322,7 @@ fn other_programs_get_in(cluster: &KubeCluster) {
         other
     );
     lab.kopsrun(&["status", "--kubeconfig", path])
-        .says(0, &["4 of 4 nodes ready"]);
+        .says(0, &["6 of 6 nodes ready"]);
 
     let mut tunnel = lab.start(&["access", "tunnel", "api"]);
     let mut lines = BufReader::new(tunnel.stdout.take().expect("its output")).lines();

@@ -26,13 +26,7 @@ pub fn start_cluster(name: &str, layout: &str, hosts: &[&str]) -> KubeCluster {
 
 pub fn assert_healthy(cluster: &KubeCluster, after: &str) {
     let nodes = Vec::from_iter(cluster.0.names().iter().map(String::as_str));
-    // No registry has the image of the checker's pods, which is the same as the sandbox image.
-    for host in &nodes {
-        cluster.0.sh(
-            host,
-            "ctr -n k8s.io images tag registry.k8s.io/pause:3.10.1 docker.io/lab/idle:1 || true",
-        );
-    }
+    cluster.0.provide_idle_image(&nodes);
     ClusterCheck::new(cluster, cluster.control_planes(), &nodes)
         .with_known_fault(STORED_LEARNER)
         .assert_healthy(after);
@@ -40,7 +34,6 @@ pub fn assert_healthy(cluster: &KubeCluster, after: &str) {
 
 fn assert_alike(cluster: &KubeCluster, host: &str, peer: &str) {
     let lab = &cluster.0;
-    assert_healthy(cluster, "the join");
     let boot = || {
         cluster.kubectl(&[
             "get",
@@ -54,7 +47,7 @@ fn assert_alike(cluster: &KubeCluster, host: &str, peer: &str) {
     lab.run(&["off", host]);
     lab.run(&["on", host]);
     cluster.until("the kubelet is back", || boot() != before);
-    assert_healthy(cluster, "a reboot");
+    cluster.kubectl(&["wait", "node", host, "--for=condition=Ready"]);
     assert_eq!(lab.succeed(&["node", "diff", host, peer]).stdout, "");
     let facts = "sha256sum $(command -v kubelet); apt-mark showhold; systemctl show -p Environment containerd; sysctl kernel.panic";
     assert_eq!(lab.sh(host, facts), lab.sh(peer, facts));
@@ -69,10 +62,7 @@ fn replace_dead_node(cluster: &mut KubeCluster, host: &str, peer: &str) {
     assert_alike(cluster, host, peer);
 }
 
-fn replace_and_add_nodes(layout: &str) -> KubeCluster {
-    let mut cluster = start_cluster(&format!("like-{layout}"), layout, &NODES[..5]);
-    replace_dead_node(&mut cluster, "node4", "node5");
-    replace_dead_node(&mut cluster, "node1", "node3");
+fn add_worker(cluster: &mut KubeCluster) {
     let lab = &mut cluster.0;
     let accepted = std::fs::read_to_string(lab.known_hosts()).expect("keys");
     lab.start_newer_machine("node6");
@@ -83,22 +73,17 @@ fn replace_and_add_nodes(layout: &str) -> KubeCluster {
     )
     .expect("written");
     lab.succeed(&["add-node", "node6", "--yes"]);
-    assert_alike(&cluster, "node6", "node5");
+    assert_alike(cluster, "node6", "node5");
     let report = cluster.0.kopsrun(&["doctor"]);
     assert!(!report.text().contains("drift"), "{report}");
-    cluster
 }
 
-#[test]
-fn worker_of_kubespray_is_replaced_by_an_empty_machine() {
-    let mut cluster = start_cluster("like-worker", "kubespray", &SMALL);
-    replace_dead_node(&mut cluster, "node4", "node5");
+pub fn worker_gets_a_newer_machine(cluster: &mut KubeCluster) {
+    replace_dead_node(cluster, "node4", "node5");
 }
 
-#[test]
-#[ignore = "make test-full"]
-fn nodes_of_kubespray_are_replaced_and_added() {
-    let cluster = replace_and_add_nodes("kubespray");
+pub fn first_control_plane_gets_a_newer_machine(cluster: &mut KubeCluster) {
+    replace_dead_node(cluster, "node1", "node3");
     let identity = cluster.0.sh(
         "node1",
         "grep -A1 vip_nodename /etc/kubernetes/manifests/kube-vip*",
@@ -106,10 +91,19 @@ fn nodes_of_kubespray_are_replaced_and_added() {
     assert!(identity.contains("node1"), "{identity}");
 }
 
+pub fn worker_is_added_and_removed(cluster: &mut KubeCluster) {
+    add_worker(cluster);
+    cluster.0.succeed(&["remove-node", "node6", "--yes"]);
+}
+
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn nodes_from_packages_are_replaced_and_added() {
-    let mut cluster = replace_and_add_nodes("packages");
+    let mut cluster = start_cluster("like-packages", "packages", &NODES[..5]);
+    replace_dead_node(&mut cluster, "node4", "node5");
+    replace_dead_node(&mut cluster, "node1", "node3");
+    add_worker(&mut cluster);
+    assert_healthy(&cluster, "three joins and reboots");
     let lab = &mut cluster.0;
     lab.start_newer_machine("node4");
     for host in ["node5", "node6"] {
@@ -128,7 +122,7 @@ fn nodes_from_packages_are_replaced_and_added() {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn worker_that_cannot_be_reproduced_is_refused_by_name() {
     let mut cluster = start_cluster("like-refused", "kubespray", &SMALL);
     cluster.0.sh("node4", &format!("echo 'podsPerCore: 33' >>{KUBELET}
@@ -225,7 +219,7 @@ printf '[plugins.\"io.containerd.cri.v1.runtime\".containerd.runtimes.gpu]\\nrun
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn worker_at_a_new_address_waits_until_the_old_machine_is_fenced() {
     let mut cluster = start_cluster("like-moved", "kubespray", &SMALL);
     cluster.0.start_newer_machine("node6");
@@ -265,10 +259,7 @@ fn worker_at_a_new_address_waits_until_the_old_machine_is_fenced() {
     assert_eq!(lab.succeed(&["node", "diff", "node4", "node5"]).stdout, "");
 }
 
-#[test]
-#[ignore = "make test-full"]
-fn worker_replacement_is_finished_from_another_controller() {
-    let mut cluster = start_cluster("like-colleague", "kubespray", &SMALL);
+pub fn another_controller_finishes_a_replacement(cluster: &mut KubeCluster) {
     cluster.kubectl(&["label", "node", "node4", "rack=six"]);
     cluster.0.start_newer_machine("node4");
     let lab = &cluster.0;
@@ -321,7 +312,6 @@ fn worker_replacement_is_finished_from_another_controller() {
     };
     assert_eq!(rack(), "seven");
     assert_eq!(keys("/kopsrun/intents").trim(), "");
-    assert_healthy(&cluster, "the colleague's run");
 
     // What the first controller remembers is over.
     cluster.kubectl(&["label", "node", "node4", "--overwrite", "rack=eight"]);
@@ -346,10 +336,11 @@ fn worker_replacement_is_finished_from_another_controller() {
     lab.succeed(&["remove-node", "node4", "--yes"]);
     assert_eq!(keys("/kopsrun/intents").trim(), "");
     assert_overtaken(&killed);
+    lab.succeed(&["add-node", "node4", "--yes"]);
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn kubespray_never_takes_the_new_machine_for_the_first() {
     let cluster = start_cluster("like-checkout", "kubespray", &NODES[..5]);
     let checkout = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lab/kubespray-checkout");

@@ -38,6 +38,7 @@ mod hostile_cluster;
 mod hostile_host;
 mod identity;
 mod ipv6;
+mod journeys;
 mod kubeadm;
 mod kubelet_certificate;
 mod kubernetes;

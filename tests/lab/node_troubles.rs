@@ -10,7 +10,7 @@ use std::process::Child;
 use std::time::Instant;
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn a_node_that_cant_be_emptied_goes_back_into_service() {
     let cluster = KubeCluster::with_one_plane("full");
     cluster.serve_web();
@@ -22,7 +22,7 @@ fn a_node_that_cant_be_emptied_goes_back_into_service() {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn whatever_goes_wrong_a_later_run_completes() {
     let cluster = KubeCluster::new("troubles");
     run_case!(notices_soon_that_a_host_is_gone(&cluster));
@@ -40,7 +40,7 @@ fn whatever_goes_wrong_a_later_run_completes() {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn an_api_server_that_stays_down_stops_each_later_run() {
     let cluster = KubeCluster::on("staysdown", NEW, &NODES[..4]);
     let lab = &cluster.0;
@@ -82,7 +82,7 @@ fn an_api_server_that_stays_down_stops_each_later_run() {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn doctor_names_a_scheduler_that_always_runs_but_never_for_long() {
     let cluster = KubeCluster::on("crashloop", NEW, &NODES[..4]);
     let lab = &cluster.0;
@@ -104,7 +104,7 @@ fn doctor_names_a_scheduler_that_always_runs_but_never_for_long() {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn a_renewal_excuses_only_faults_from_before_its_first_try() {
     let cluster = KubeCluster::on("excuses", NEW, &NODES[..4]);
     let lab = &cluster.0;
@@ -133,7 +133,7 @@ fn a_renewal_excuses_only_faults_from_before_its_first_try() {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn a_new_machine_is_prepared_only_when_the_old_kubelet_is_silent() {
     let cluster = KubeCluster::with_one_plane("justdied");
     let lab = &cluster.0;

@@ -124,7 +124,7 @@ pub fn while_a_service_goes_on(
 const KUBEADM: &str = "      provisioner: kubeadm\n      kubeadm_ignore_preflight_errors: [all]\n";
 
 #[test]
-#[ignore = "make test-full, and with every step in make test-long"]
+#[ignore = "make test-long"]
 fn workers_are_added_and_a_healthy_one_moves_to_another_machine() {
     while_a_service_goes_on(
         KubeCluster::with_one_plane("workers"),
@@ -201,7 +201,7 @@ fn workers_are_added_in_both_ways(cluster: &KubeCluster) {
 }
 
 #[test]
-#[ignore = "make test-full, and with every step in make test-long"]
+#[ignore = "make test-long"]
 fn a_dead_worker_is_replaced_with_its_labels() {
     while_a_service_goes_on(KubeCluster::with_one_plane("deadworker"), &[], |cluster| {
         crate::apply::labels_follow_the_inventory(cluster);
@@ -295,7 +295,7 @@ fn a_healthy_worker_moves_to_another_machine(cluster: &KubeCluster) {
 }
 
 #[test]
-#[ignore = "make test-full, and with every step in make test-long"]
+#[ignore = "make test-long"]
 fn a_dead_control_plane_is_replaced_and_none_is_the_first() {
     while_a_service_goes_on(
         KubeCluster::new("deadplane"),
@@ -355,16 +355,6 @@ fn a_dead_control_plane_is_replaced(cluster: &KubeCluster) {
     check.assert_healthy("a dead control plane's replacement");
 }
 
-#[test]
-#[ignore = "make test-full, and with every step in make test-long"]
-fn a_control_plane_is_added_and_removed() {
-    while_a_service_goes_on(
-        KubeCluster::new("planes"),
-        &["node9"],
-        a_control_plane_comes_and_goes,
-    );
-}
-
 /// kubespray's other balancer in the place of nginx, here as a service. It still lists a host that is long gone.
 const HAPROXY: &str = r#"set -e; apt-get -q update; apt-get -qy --no-install-recommends install haproxy
 { printf 'global\n stats socket ipv4@127.0.0.1:9999\ndefaults\n mode tcp\n timeout connect 1s\n timeout client 10m\n timeout server 10m\n'
@@ -373,7 +363,8 @@ const HAPROXY: &str = r#"set -e; apt-get -q update; apt-get -qy --no-install-rec
 rm /etc/kubernetes/manifests/nginx-proxy.yml; while pkill -x nginx; do sleep 0.5; done; rm -r /etc/nginx
 systemctl reset-failed haproxy; systemctl restart haproxy"#;
 
-fn a_control_plane_comes_and_goes(cluster: &KubeCluster) {
+pub fn control_plane_comes_and_goes(cluster: &mut KubeCluster) {
+    cluster.0.more(&["node9"]);
     let lab = &cluster.0;
     lab.sh("node6", HAPROXY);
     // What the running program has, not its file.
@@ -443,9 +434,6 @@ fn a_control_plane_comes_and_goes(cluster: &KubeCluster) {
     for host in &control_planes[1..] {
         lab.sh(host, &format!("mv /root/front-proxy-ca.key {only_key}"));
     }
-    ClusterCheck::new(cluster, &control_planes[1..], &nodes[1..])
-        .with_known_fault(STORED_LEARNER)
-        .assert_healthy("a control plane's removal");
     assert_eq!(backends(), "10.99.0.12 10.99.0.13 10.99.0.19");
 }
 

@@ -157,14 +157,14 @@ fn plant_password(lab: &TestLab, nodes: &[&str]) {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn static_pods_of_kubeadm() {
     let cluster = KubeCluster::of_kubeadm("record-pods", OLD, &NODES[..4]);
     check_layout(cluster, "kubeadm", "node3");
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn systemd_units_and_local_balancers() {
     let cluster = KubeCluster::on("record-units", NEW, &NODES[..4]);
     check_layout(cluster, "units", "etcd3");

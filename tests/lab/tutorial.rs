@@ -5,8 +5,7 @@
     reason = "programs are looked for where the environment says"
 )]
 
-use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
-use crate::machines::kubernetes::{KubeCluster, NEW, NODES, PLANES};
+use crate::machines::kubernetes::KubeCluster;
 use crate::machines::{TestLab, finish};
 use crate::transcripts::{ShownCommand, fits, typed};
 use std::fs;
@@ -117,15 +116,7 @@ fn a_stranger_installs_the_package_and_follows_the_tutorial() {
     }
 }
 
-#[test]
-#[ignore = "make test-full"]
-fn a_dead_node_of_kubespray_is_replaced_as_its_page_says() {
-    let hosts = &NODES[..5];
-    let mut cluster = KubeCluster::of_lab(TestLab::with(
-        "dead-node",
-        &format!("kubespray-{NEW}"),
-        hosts,
-    ));
+pub fn dead_node_is_replaced_as_its_page_says(cluster: &mut KubeCluster) {
     cluster.0.run(&["kill", "node3"]);
     let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/dead-node.md"))
         .expect("a page");
@@ -143,16 +134,9 @@ fn a_dead_node_of_kubespray_is_replaced_as_its_page_says() {
     follow(&cluster.0, before);
     cluster.0.start_newer_machine("node3");
     // Until then, the plan has one more step than the page.
-    crate::nodes::falls_silent(&cluster, "node3");
+    crate::nodes::falls_silent(cluster, "node3");
     follow(&cluster.0, after);
-    // The check's pods need an image, and there is no registry.
-    cluster.0.sh(
-        "node3",
-        "ctr -n k8s.io images tag registry.k8s.io/pause:3.10.1 docker.io/lab/idle:1",
-    );
-    ClusterCheck::new(&cluster, &PLANES, hosts)
-        .with_known_fault(STORED_LEARNER)
-        .assert_healthy("the page");
+    cluster.all_available();
     crate::stable_output::compare_with_samples(&cluster.0);
 }
 

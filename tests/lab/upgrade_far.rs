@@ -62,7 +62,7 @@ fn change_unit(lab: &TestLab, host: &str, service: &str, edit: &str) {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn two_minor_versions_and_etcd_are_one_plan() {
     let cluster = KubeCluster::on("far", OLD, &TWO);
     let lab = &cluster.0;

@@ -16,7 +16,7 @@ fn reports(findings: &[String], expected: &[&str]) {
 
 /// Nothing is mended: each part leaves what the later ones need.
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn every_fault_of_kubernetes_is_reported() {
     let cluster = KubeCluster::new("check");
     let mut check = ClusterCheck::new(&cluster, &PLANES, &NODES);

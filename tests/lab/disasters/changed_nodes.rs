@@ -9,7 +9,7 @@ use std::fs;
 
 /// The new machine is in no group. The first run is killed when the old etcd member has left.
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn the_living_control_plane_node_moves_to_another_machine() {
     let mut cluster = SmallCluster::start("moved", "10.99.0.12");
     cluster.lab.more_empty(&["node2"]);
@@ -81,7 +81,7 @@ fn plain_secrets_are_named_with_a_way_out(lab: &TestLab, set: &str) {
 
 /// The sets are from before the encryption of Secrets. One has the cluster lock, as one that an operation takes does. This lock has no lease, so only the restore can end it.
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn a_rollback_keeps_the_newest_nodes_and_leaves_no_lock() {
     let mut cluster = SmallCluster::start("rolledback", "10.99.0.11");
     cluster.lab.more_empty(&["node2"]);

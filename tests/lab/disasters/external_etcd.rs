@@ -109,7 +109,7 @@ pub(super) fn declare_own_etcd_hosts(lab: &TestLab, control_plane: &str, members
 
 /// The new machine has another name and another address. The first run is killed.
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn no_write_is_lost_with_the_control_plane_of_a_living_etcd() {
     let mut cluster = SmallCluster::start_changed("livingetcd", "10.99.0.13", |lab| {
         lab.more(&["node2"]);
@@ -143,7 +143,7 @@ fn no_write_is_lost_with_the_control_plane_of_a_living_etcd() {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn one_command_restores_an_etcd_service_and_then_its_control_plane() {
     let cluster = SmallCluster::start_changed("etcdservice", "10.99.0.11", |lab| {
         make_etcd_external(lab, "node1", "10.99.0.11");
@@ -198,7 +198,7 @@ fn assert_kubeadm_follows(lab: &TestLab, old: &str, new: &str) {
 /// The control plane lives the first time, and is lost with etcd the second time. That move goes back
 /// to the lab's own address of node2, where the check of the cluster expects the member.
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn the_only_etcd_machine_comes_back_at_a_new_address() {
     let cluster = SmallCluster::start_changed("movedetcd", "10.99.0.11", |lab| {
         lab.more(&["node2"]);

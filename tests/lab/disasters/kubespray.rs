@@ -28,7 +28,7 @@ until pgrep -a kube-apiserver | grep -qF 10.99.0.12:2379; do sleep 0.2; done"#;
 
 /// A worker with another kubelet is no source. The run is killed when etcd serves again.
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn one_command_brings_back_the_control_plane_of_kubespray() {
     let cluster = start_cluster("lostspray", "kubespray", &["node1", "node4"]);
     let lab = &cluster.0;
@@ -90,7 +90,7 @@ fn move_etcd_to_node2(lab: &TestLab) {
 
 /// etcd has a host of its own. The run is killed when the machine is not empty any more.
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn no_write_is_lost_with_the_control_plane_of_kubespray() {
     let mut cluster = start_cluster("livingspray", "kubespray", &["node1", "node4"]);
     cluster.0.more(&["node2"]);

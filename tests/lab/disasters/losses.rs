@@ -124,7 +124,7 @@ fn find_server_process(lab: &TestLab) -> String {
 
 /// The loss of a majority is in `kubeadm::a_cluster_of_kubeadm_is_recovered_on_empty_machines`.
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn stacked_etcd_comes_back_from_each_loss() {
     let cluster = UnluckyCluster::start("stacked", &PLANES);
     // A new leader would not take the member's log for granted, and would send it all data.
@@ -139,7 +139,7 @@ fn stacked_etcd_comes_back_from_each_loss() {
 
 /// The loss of the control plane alone is in `external_etcd`.
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn etcd_as_a_service_comes_back_from_each_loss() {
     let cluster = UnluckyCluster::start("service", &PLANES);
     make_etcd_services(&cluster.lab, &PLANES);
@@ -151,7 +151,7 @@ fn etcd_as_a_service_comes_back_from_each_loss() {
 
 /// The loss of the control plane alone is in `external_etcd`. One control-plane node is enough here.
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn etcd_on_its_own_hosts_comes_back_from_each_loss() {
     let mut cluster = UnluckyCluster::start("ownhosts", &["node1"]);
     cluster.lab.more(&ETCD_HOSTS);

@@ -12,8 +12,9 @@ mod kubespray;
 
 use crate::cluster_check::ClusterCheck;
 use crate::machines::TestLab;
-use crate::machines::kubernetes::{KubeCluster, NODES, OLD, ObjectWriter, PLANES};
+use crate::machines::kubernetes::{KubeCluster, NODES, OLD, PLANES};
 use serde_json::Value;
+use std::borrow::Borrow;
 
 /// Takes a backup set and drills it; its name.
 pub fn proven_set(lab: &TestLab) -> String {
@@ -45,11 +46,23 @@ fn lose_two_disks(lab: &TestLab) {
     }
 }
 
+pub fn rollback_keeps_the_machines_working(cluster: &KubeCluster) {
+    let lab = &cluster.0;
+    crate::ordinary::jobs::schedule_verified_backup(lab);
+    let set = newest_set(lab);
+    cluster.kubectl(&["create", "configmap", "after-the-backup"]);
+
+    lab.kopsrun(&["restore", "etcd", &set, "--rollback", "--yes"])
+        .says(0, &["3 members with the same", "5 of 5 nodes Ready"]);
+    let later = ["get", "configmap", "after-the-backup", "--ignore-not-found"];
+    assert_eq!(cluster.kubectl(&later), "");
+}
+
 const NEWER_POD: &str = r#"{"apiVersion": "v1", "spec": {"terminationGracePeriodSeconds": 1}}"#;
 
 /// The second time, the cluster has written more than raft's log tells. One worker is dead all along.
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn every_node_works_after_a_restore() {
     let cluster = KubeCluster::new("restored");
     let lab = &cluster.0;
@@ -94,12 +107,9 @@ fn every_node_works_after_a_restore() {
     cluster.all_available();
 }
 
-#[test]
-#[ignore = "make test-full"]
-fn no_write_is_lost_by_a_cold_start_and_a_recovery() {
-    let cluster = KubeCluster::new("recovered");
-    let (lab, check) = (&cluster.0, ClusterCheck::new(&cluster, &PLANES, &NODES));
-    let writer = ObjectWriter::start(&cluster);
+pub fn cold_start_and_recovery_lose_no_write(cluster: &KubeCluster) {
+    let lab = &cluster.0;
+    let check = ClusterCheck::new(cluster, &PLANES, &NODES);
     for host in PLANES {
         lab.sh(
             host,
@@ -114,11 +124,6 @@ fn no_write_is_lost_by_a_cold_start_and_a_recovery() {
     lab.succeed(&recover).says(0, &["from a surviving member"]);
     check.assert_healthy("a recovery");
     lab.has_nothing_to_do(&recover, &[]);
-    let (written, lost, _) = writer.result(&cluster);
-    assert!(
-        written > 5 && lost.is_empty(),
-        "{written} writes, lost: {lost:?}"
-    );
 }
 
 /// An administrator's certificate that ends in 30 days, and its copy.
@@ -136,7 +141,7 @@ systemctl daemon-reload; systemctl restart kube-scheduler"#;
 
 /// Its units are as many are: systemd doesn't start again what ended on request.
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn the_control_plane_takes_its_new_certificates() {
     let cluster = KubeCluster::new("renewed");
     let lab = &cluster.0;
@@ -188,8 +193,8 @@ while sleep 1; do
 done"#;
 
 /// A cluster of kubeadm's install guide with the control-plane node node1, and a pod on the worker node4 that is asked all the time.
-struct SmallCluster {
-    lab: TestLab,
+struct SmallCluster<Lab = TestLab> {
+    lab: Lab,
     /// The pod's container before the loss.
     container: String,
 }
@@ -204,6 +209,14 @@ impl SmallCluster {
     fn start_changed(name: &str, endpoint: &str, change: impl FnOnce(&mut TestLab)) -> Self {
         let mut lab = TestLab::with(name, &format!("packages-{OLD}"), &["node1", "node4"]);
         change(&mut lab);
+        Self::prepare(lab, endpoint)
+    }
+}
+
+impl<Lab: Borrow<TestLab>> SmallCluster<Lab> {
+    /// Starts the pod and its client on a running cluster, and takes the backup set.
+    fn prepare(owner: Lab, endpoint: &str) -> Self {
+        let lab = owner.borrow();
         let file = lab.write("web.yml", WEB_SERVER);
         let file = file.to_str().expect("a path");
         lab.patiently(&["kubectl", "apply", "--validate=false", "-f", file]);
@@ -215,17 +228,31 @@ impl SmallCluster {
             "node4",
             &format!("systemd-run -q --unit=ask sh /root/ask.sh {address} {endpoint}"),
         );
-        proven_set(&lab);
+        proven_set(lab);
 
         // These say where an empty machine gets its packages and images.
         lab.write("group_vars/all/10-lab.yml", &lab.run(&["empty-vars"]));
-        lab.set_variables("kubelet_cgroup_driver: systemd\n");
-        let container = describe_container(&lab);
-        Self { lab, container }
+        let path = "-o=jsonpath={.status.nodeInfo.kubeletVersion}";
+        let version = lab.patiently(&["kubectl", "get", "node/node1", path]);
+        lab.set_variables(&format!(
+            "kubelet_cgroup_driver: systemd\nkube_version: {version}\n"
+        ));
+        let container = describe_container(lab);
+        Self {
+            lab: owner,
+            container,
+        }
+    }
+
+    /// Removes the pod and its client, for the next chapter.
+    fn clean_up(&self) {
+        let lab = self.lab.borrow();
+        lab.sh("node4", "systemctl stop ask; rm answers");
+        lab.patiently(&["kubectl", "delete", "pod/web"]);
     }
 
     fn read_clock(&self) -> String {
-        self.lab.sh("node4", "date +%s")
+        self.lab.borrow().sh("node4", "date +%s")
     }
 
     /// `empty_since` is the time of [`Self::read_clock`] at which the machine `control_plane` was empty.
@@ -235,7 +262,7 @@ impl SmallCluster {
 
     /// `member` is the host of etcd.
     fn assert_recovered_with(&self, control_plane: &str, member: &str, empty_since: &str) {
-        let lab = &self.lab;
+        let lab = self.lab.borrow();
         ClusterCheck::of(lab, &[control_plane], &[control_plane, "node4"])
             .with_members(&[member])
             .assert_healthy("the loss of the control plane");
@@ -262,10 +289,9 @@ fn describe_container(lab: &TestLab) -> String {
     format!("{container} {process}")
 }
 
-#[test]
-fn the_only_control_plane_machine_is_lost() {
-    let cluster = SmallCluster::start("onlymachine", "10.99.0.11");
-    let lab = &cluster.lab;
+pub fn only_control_plane_machine_is_lost(cluster: &KubeCluster) {
+    let lab = &cluster.0;
+    let cluster = SmallCluster::prepare(lab, "10.99.0.11");
     crate::loss_forecast::assert_predicted(lab, "node1", "recover", "all changes since");
     let key = lab.state().join("backup-key");
     std::fs::rename(&key, lab.home().join("key")).expect("a key");
@@ -283,6 +309,7 @@ fn the_only_control_plane_machine_is_lost() {
         &["To do: rebuild cluster-", "nothing is left to recover"],
     );
     cluster.assert_recovered("node1", &empty_since);
+    cluster.clean_up();
 }
 
 /// Flags that were added to the manifests by hand.
@@ -297,7 +324,7 @@ const EDITS: [(&str, &str); 3] = [
 
 /// `replace-node` begins the rebuild, and is killed when etcd has quorum. `recover` finishes it.
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn the_only_control_plane_machine_comes_back_at_a_new_address() {
     let mut cluster = SmallCluster::start_changed("newaddress", "10.99.0.12", |lab| {
         for (program, flag) in EDITS {
@@ -327,11 +354,9 @@ fn the_only_control_plane_machine_comes_back_at_a_new_address() {
 
 /// The kubelet starts etcd again, and the API server fills it. `recover` is killed while the empty
 /// cluster's data is still in place.
-#[test]
-#[ignore = "make test-full"]
-fn the_only_member_starts_again_without_its_data() {
-    let cluster = SmallCluster::start("emptied", "10.99.0.11");
-    let lab = &cluster.lab;
+pub fn only_member_starts_without_its_data(cluster: &KubeCluster) {
+    let lab = &cluster.0;
+    let cluster = SmallCluster::prepare(lab, "10.99.0.11");
     let path = "-o=jsonpath={.items[*].metadata.uid}";
     let objects = ["pod/web", "node/node1", "node/node4"];
     let list_uids = || lab.patiently(&[&["kubectl", "get", path], &objects[..]].concat());
@@ -364,11 +389,12 @@ fn the_only_member_starts_again_without_its_data() {
     let ran = lab.kopsrun(&recover);
     ran.says(0, &["nothing is left to recover"]);
     assert_eq!(list_uids(), before);
+    cluster.clean_up();
 }
 
 /// The restore of a set from before an upgrade leaves these objects behind the machines.
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn an_upgrade_to_the_running_version_updates_older_add_ons() {
     let cluster = SmallCluster::start("olderaddons", "10.99.0.11");
     let lab = &cluster.lab;

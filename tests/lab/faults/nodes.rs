@@ -24,7 +24,7 @@ heal:
 ";
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn nodes_come_and_go_whatever_happens() {
     let (rounds, mut dice) = rounds(3);
     let cluster = KubeCluster::of("faults-nodes", OLD);

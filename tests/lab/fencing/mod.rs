@@ -3,7 +3,7 @@
 
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::healing::HealDaemon;
-use crate::machines::kubernetes::{KubeCluster, NEW, NODES, ONE_PLANE, PLANES};
+use crate::machines::kubernetes::{KubeCluster, NEW, NODES, PLANES};
 use crate::machines::{FinishedCommand, TestLab};
 use crate::nodes::{arrange, falls_silent};
 use serde_json::{Value, json};
@@ -192,20 +192,17 @@ fn devices_that_fail_give_no_taint(cluster: &KubeCluster, emulators: &BmcEmulato
     std::fs::remove_file(stuck).expect("removed");
 }
 
-#[test]
-#[ignore = "make test-full"]
-fn writer_moves_only_when_its_machine_is_off() {
-    let cluster = KubeCluster::with_one_plane("fence");
-    let (lab, emulators) = (&cluster.0, BmcEmulators::start(&cluster));
+pub fn writer_moves_only_when_its_machine_is_off(cluster: &KubeCluster) {
+    let (lab, emulators) = (&cluster.0, BmcEmulators::start(cluster));
     cluster.kubectl(&["label", "node", "node4", "db=yes"]);
     cluster.apply(WRITER);
-    wait_for_writer(&cluster, "node4");
+    wait_for_writer(cluster, "node4");
     cluster.kubectl(&["label", "node", "node5", "db=yes"]);
     emulators.declare_redfish(lab, "node1", "node1");
     run_line(lab, "node fence node1 --yes").says(5, &["the only etcd"]);
     lab.run(&["cut", "node4"]);
     let at_cut = read_write_time(lab, "node4", "last");
-    devices_that_fail_give_no_taint(&cluster, &emulators);
+    devices_that_fail_give_no_taint(cluster, &emulators);
     assert!(read_write_time(lab, "node4", "last") > at_cut);
 
     assert!(lab.kill_at(
@@ -213,24 +210,24 @@ fn writer_moves_only_when_its_machine_is_off() {
         ("step_started", "power-off", 500)
     ));
     run_line(lab, "node fence node4 --yes").says(0, &["powered off and tainted"]);
-    wait_for_writer(&cluster, "node5");
+    wait_for_writer(cluster, "node5");
     lab.run(&["heal", "node4"]);
     run_line(lab, "node unfence node4 --yes").says(0, &[]);
     assert!(read_write_time(lab, "node4", "last") < read_write_time(lab, "node5", "first"));
 
     emulators.declare_redfish(lab, "node5", "node5");
-    let daemon = HealDaemon::start(&cluster, "heal", HEAL);
+    let daemon = HealDaemon::start(cluster, "heal", HEAL);
     let begin = Instant::now();
     lab.run(&["cut", "node5"]);
     daemon.until_said("fence the machine");
-    wait_for_writer(&cluster, "node4");
+    wait_for_writer(cluster, "node4");
     println!(
         "from the pulled cable to the pod on another node: {:.0?}",
         begin.elapsed()
     );
     lab.run(&["heal", "node5"]);
     cluster.until("node5 is back", || {
-        read_fencing(&cluster, "node5") == (false, false)
+        read_fencing(cluster, "node5") == (false, false)
     });
     assert!(read_write_time(lab, "node5", "last") < read_write_time(lab, "node4", "first"));
     println!("{}", daemon.said());
@@ -238,10 +235,10 @@ fn writer_moves_only_when_its_machine_is_off() {
 
     declare_ipmi(lab, "node6", "node6");
     lab.run(&["cut", "node6"]);
-    falls_silent(&cluster, "node6");
+    falls_silent(cluster, "node6");
     run_line(lab, "remove-node node6 --yes --skip-check=other-operators")
         .says(0, &["Power off node6"]);
-    assert!(read_fencing(&cluster, "node6").0);
+    assert!(read_fencing(cluster, "node6").0);
     run_line(lab, "node unfence node6 --yes").says(5, &["no longer a part"]);
     let search = crate::machines::finish(
         lab.inside("grep")
@@ -249,11 +246,10 @@ fn writer_moves_only_when_its_machine_is_off() {
             .arg(lab.state()),
     );
     assert_eq!(search.code, 1, "{search}");
-    ClusterCheck::new(&cluster, &PLANES[..1], &ONE_PLANE[..3]).assert_healthy("fencing");
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn replacement_and_recovery_power_off_what_they_cannot_reach() {
     let mut cluster = KubeCluster::on("fence-planes", NEW, &NODES);
     cluster.0.more(&["node7"]);

@@ -34,7 +34,7 @@ spec:
 "#;
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn each_cause_gets_its_own_remedy_or_a_message() {
     let cluster = KubeCluster::with_one_plane("causes");
     let lab = &cluster.0;

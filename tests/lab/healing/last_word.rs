@@ -27,7 +27,7 @@ rules:
 ";
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn a_pause_a_veto_and_a_dry_run_do_what_they_say() {
     let cluster = KubeCluster::with_one_plane("lastword");
     let (lab, inbox) = (&cluster.0, MessageInbox::start(&cluster));

@@ -124,7 +124,7 @@ pub fn workers(cluster: KubeCluster) -> KubeCluster {
 }
 
 #[test]
-#[ignore = "make test-full, and with every step in make test-long"]
+#[ignore = "make test-long"]
 fn prometheus_has_a_say_and_rights_and_a_leader_are_enough() {
     let mut cluster = workers(KubeCluster::with_one_plane("others"));
     let pairs = partitions::prepare(&mut cluster);
@@ -143,7 +143,7 @@ fn prometheus_has_a_say_and_rights_and_a_leader_are_enough() {
 
 /// What other healers do in their own way.
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn machines_of_clouds_are_restarted_and_replaced() {
     let cluster = workers(KubeCluster::new("clouds"));
     run_case!(others::a_silent_node_of_digitalocean_is_recycled(&cluster));
@@ -202,22 +202,16 @@ fn a_stopped_api_server_is_started(cluster: &KubeCluster) {
     daemon.kill();
 }
 
-#[test]
-#[ignore = "make test-full"]
-fn sick_nodes_are_healed_and_everything_is_taken_back() {
-    let cluster = workers(KubeCluster::with_one_plane("healing"));
-    let watch = ReplicaWatch::start(&cluster);
-    run_case!(a_plan_changes_nothing(&cluster));
-    let daemon = HealDaemon::start(&cluster, "one", SETTINGS);
+pub fn sick_nodes_are_healed(cluster: &KubeCluster) {
+    let watch = ReplicaWatch::start(cluster);
+    run_case!(a_plan_changes_nothing(cluster));
+    let daemon = HealDaemon::start(cluster, "one", SETTINGS);
     run_case!(a_failing_service_takes_its_node_out_and_back(
-        &cluster, &daemon
+        cluster, &daemon
     ));
     let (fewest, _) = watch.fewest();
     assert!(fewest >= 2, "{fewest} replicas at worst");
-    run_case!(another_daemon_goes_on_where_one_was_killed(
-        &cluster, daemon
-    ));
-    ClusterCheck::new(&cluster, cluster.control_planes(), &ONE_PLANE).assert_healthy("healing");
+    run_case!(another_daemon_goes_on_where_one_was_killed(cluster, daemon));
 }
 
 fn a_plan_changes_nothing(cluster: &KubeCluster) {

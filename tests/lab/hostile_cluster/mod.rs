@@ -1,7 +1,7 @@
 //! Nodes of a real Kubernetes in an attacker's hands: their kubeconfig, kubelet, API server, files and agent. Needs root and the lab.
 
-mod planted;
-mod tenant;
+pub mod planted;
+pub mod tenant;
 
 use crate::hostile_agent::{take_over, withstands, words};
 use crate::machines::TestLab;
@@ -11,7 +11,7 @@ use std::io::Read;
 use std::process::{Command, Stdio};
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn nodes_of_an_attacker_run_nothing_elsewhere() {
     let mut cluster = KubeCluster::of("hostile", OLD);
     let programs = cluster.0.run(&["fetch-kubernetes", NEW]);

@@ -135,10 +135,7 @@ fn a_pods_etcd_beside_the_static_pod_is_never_run() {
         .run_all(&format!("--image={}", image.trim_end()), stop);
 }
 
-#[test]
-#[ignore = "make test-full"]
-fn a_pods_api_server_is_never_run_by_a_drill() {
-    let cluster = KubeCluster::with_one_plane("plantedapi");
+pub fn drill_runs_no_pods_program(cluster: &KubeCluster) {
     let start = format!(
         "systemctl start containerd; {}",
         start_container("kube-apiserver")
@@ -147,4 +144,5 @@ fn a_pods_api_server_is_never_run_by_a_drill() {
     planted.run(&["backup", "create"]);
     planted.run(&["backup", "drill"]);
     planted.assert_harmless();
+    cluster.0.sh("node1", "pkill -KILL -f -- '--deco[y]$'");
 }

@@ -7,21 +7,14 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const HOSTS: [&str; 1] = ["node1"];
-
-#[test]
-#[ignore = "make test-full"]
-fn a_tenant_holds_up_nothing() {
-    let cluster = KubeCluster::of_kubeadm("tenant", NEW, &HOSTS);
+pub fn tenant_holds_up_nothing(cluster: &KubeCluster) {
     cluster.kubectl(&["create", "namespace", "shop"]);
 
-    run_case!(a_service_with_the_dashboards_name_gets_no_token(&cluster));
-    start_critical_daemon_that_fails(&cluster);
-    run_case!(a_trial_start_has_no_port(&cluster));
-    run_case!(an_immutable_copy_of_the_ca_keeps_no_key_alive(&cluster));
+    run_case!(a_service_with_the_dashboards_name_gets_no_token(cluster));
+    start_critical_daemon_that_fails(cluster);
+    run_case!(a_trial_start_has_no_port(cluster));
 
     cluster.kubectl(&["delete", "namespace", "shop"]);
-    ClusterCheck::new(&cluster, &HOSTS, &HOSTS).assert_healthy("a tenant's tries");
 }
 
 fn a_service_with_the_dashboards_name_gets_no_token(cluster: &KubeCluster) {
@@ -61,9 +54,10 @@ fn start_critical_daemon_that_fails(cluster: &KubeCluster) {
 fn a_trial_start_has_no_port(cluster: &KubeCluster) {
     let lab = &cluster.0;
     let flags = json!({ "apiServer": { "extraArgs": [{ "name": "event-ttl", "value": "2h" }] } });
-    declare(
-        lab,
-        &json!({ "kubeadm_cluster_configuration": flags, "kubelet_configuration": { "maxPods": 100 } }),
+    declare(lab, &json!({ "kubeadm_cluster_configuration": flags }));
+    lab.write(
+        "host_vars/node1.yml",
+        "kubelet_configuration: {maxPods: 100}",
     );
 
     let mut apply = lab.start(&[&APPLY[..], &["--ready-timeout=90s"]].concat());
@@ -86,7 +80,13 @@ fn a_trial_start_has_no_port(cluster: &KubeCluster) {
     );
 }
 
-fn an_immutable_copy_of_the_ca_keeps_no_key_alive(cluster: &KubeCluster) {
+#[test]
+#[ignore = "it waits for time limits: make test-long"]
+fn an_immutable_copy_of_the_ca_keeps_no_key_alive() {
+    let cluster = KubeCluster::of_kubeadm("tenant", NEW, &["node1"]);
+    cluster.kubectl(&["create", "namespace", "shop"]);
+    start_critical_daemon_that_fails(&cluster);
+    cluster.kubectl(&["-n=shop", "wait", "--for=create", "cm/kube-root-ca.crt"]);
     cluster.kubectl(&[
         "-n",
         "shop",
@@ -108,4 +108,6 @@ fn an_immutable_copy_of_the_ca_keeps_no_key_alive(cluster: &KubeCluster) {
         .kopsrun(&[&rotate[..], &["--commit"]].concat())
         .says(0, &[warning, "the old keys are rejected"]);
     cluster.reload_credentials();
+    cluster.kubectl(&["delete", "namespace", "shop"]);
+    ClusterCheck::new(&cluster, &["node1"], &["node1"]).assert_healthy("a tenant's tries");
 }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 /// The version that clusters of the lab have, and the one before it.
 pub const NEW: &str = "v1.34.3";
 pub const OLD: &str = "v1.33.4";
-/// Built with Go. `make test-full` builds the first.
+/// Built with Go. Only `make test-long` needs them.
 pub const V1_35: &str = "v1.35.11";
 pub const V1_36: &str = "v1.36.7";
 pub const V1_37: &str = "v1.37.2";
@@ -241,11 +241,20 @@ impl KubeCluster {
 
     /// The application runs, on workers only.
     pub fn serve_web(&self) {
+        self.serve(WEB);
+    }
+
+    /// The same, for a cluster whose new machines get no other image.
+    pub fn serve_web_from_sandbox_image(&self) {
+        self.serve(&WEB.replace("lab/idle:1", "registry.k8s.io/pause:3.10.1"));
+    }
+
+    fn serve(&self, application: &str) {
         for plane in self.control_planes() {
             let taint = "node-role.kubernetes.io/control-plane:NoSchedule";
             self.0.succeed(&["node", "taint", plane, taint]);
         }
-        self.apply(WEB);
+        self.apply(application);
         self.all_available();
     }
 
@@ -344,6 +353,9 @@ impl ReplicaWatch {
     }
 }
 
+/// Numbers the objects of all writers, because a name that exists would count as written.
+static WRITES: AtomicUsize = AtomicUsize::new(0);
+
 /// Writes an object twice a second, by whichever API server takes it.
 pub struct ObjectWriter {
     stopped: Arc<AtomicBool>,
@@ -364,7 +376,7 @@ impl ObjectWriter {
                     break;
                 }
                 let begin = Instant::now();
-                let name = format!("write-{number}");
+                let name = format!("write-{}", WRITES.fetch_add(1, Ordering::Relaxed));
                 let mut servers = number..number + client.control_planes;
                 let taken = servers
                     .any(|server| creator.create(SERVERS[server % client.control_planes], &name));

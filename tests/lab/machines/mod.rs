@@ -124,6 +124,29 @@ impl TestLab {
         self.hosts.extend(hosts.iter().map(|&host| host.to_owned()));
     }
 
+    /// Removes all machines but these.
+    pub fn keep_only(&mut self, hosts: &[String]) {
+        for host in self.hosts.iter().filter(|host| !hosts.contains(host)) {
+            self.run(&["rm", host]);
+        }
+        self.hosts = hosts.to_vec();
+    }
+
+    /// Makes the host keys of today's machines the known ones, in the lab and on the controller.
+    pub fn trust_present_keys(&self) {
+        let hosts = self.hosts.iter().map(String::as_str);
+        self.run(&["trust"].into_iter().chain(hosts).collect::<Vec<_>>());
+        fs::write(self.known_hosts(), self.run(&["known-hosts"])).expect("written");
+    }
+
+    /// Gives hosts without a registry the image of the tests' pods, which is the same as the sandbox image.
+    pub fn provide_idle_image(&self, hosts: &[&str]) {
+        let tag = "ctr -n k8s.io images tag registry.k8s.io/pause:3.10.1 docker.io/lab/idle:1";
+        for host in hosts {
+            self.sh(host, &format!("{tag} || true"));
+        }
+    }
+
     /// An empty Debian 13 machine at this host's address, in place of any that is there.
     pub fn start_newer_machine(&mut self, host: &str) {
         self.start_machine("debian13", host);

@@ -19,7 +19,7 @@ fn count_kubeadm_joins(lab: &TestLab) -> usize {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn a_new_control_plane_node_can_hold_the_virtual_ip() {
     let hosts = ["node1", "node2", "node3", "node4"];
     let mut cluster = KubeCluster::of_lab(TestLab::with(

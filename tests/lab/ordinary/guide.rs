@@ -1,7 +1,6 @@
 //! The cluster of kubeadm's install guide: one control-plane node, packages on hold, and only the package source of its own minor version.
 
 use super::jobs;
-use crate::likeness::assert_healthy;
 use crate::machines::TestLab;
 use crate::machines::kubernetes::{KubeCluster, NEW, OLD};
 
@@ -20,11 +19,8 @@ spec:
       volumes: [{name: scratch, emptyDir: {}}]
 ";
 
-fn start_guide_cluster(name: &str) -> KubeCluster {
-    let cluster = KubeCluster::of_lab(TestLab::with(name, &format!("packages-{OLD}"), &HOSTS));
-    let lab = &cluster.0;
-
-    // The inventory is the one that `init` writes.
+/// Replaces the lab's inventory by the one that `init` writes.
+fn write_inventory_by_init(lab: &TestLab) {
     lab.write(
         ".kube/config",
         &lab.sh("node1", "cat /etc/kubernetes/admin.conf"),
@@ -43,14 +39,11 @@ fn start_guide_cluster(name: &str) -> KubeCluster {
         "--output-file=inventory.yml",
     ])
     .says(0, &["login works on 2 of 2"]);
-    cluster
 }
 
-#[test]
-#[ignore = "make test-full"]
-fn a_minor_upgrade_needs_only_the_minor_version() {
-    let cluster = start_guide_cluster("guideupgrade");
+pub fn upgrade_needs_only_the_minor_version(cluster: &KubeCluster) {
     let lab = &cluster.0;
+    write_inventory_by_init(lab);
     cluster.apply(CACHE);
     cluster.kubectl(&["rollout", "status", "deployment/cache"]);
     cluster.kubectl(&[
@@ -90,14 +83,12 @@ fn a_minor_upgrade_needs_only_the_minor_version() {
     };
     assert!(pods("deployment/coredns").contains("EDITED"));
     assert!(pods("daemonset/kube-proxy").contains(NEW));
+    cluster.kubectl(&["delete", "deployment/cache"]);
     jobs::patch_node(lab, "node4");
-    assert_healthy(&cluster, "an upgrade and a patch");
 }
 
-#[test]
-#[ignore = "make test-full"]
-fn a_worker_is_replaced_and_what_would_fail_after_a_restart_is_refused() {
-    let mut cluster = start_guide_cluster("guiderefused");
+pub fn worker_keeps_its_own_flags(cluster: &mut KubeCluster) {
+    write_inventory_by_init(&cluster.0);
     cluster.0.sh(
         "node4",
         "echo KUBELET_EXTRA_ARGS=--max-pods=150 >/etc/default/kubelet",
@@ -125,8 +116,15 @@ fn a_worker_is_replaced_and_what_would_fail_after_a_restart_is_refused() {
         .says(5, &["node4 would have swap"]);
     lab.sh(
         "node4",
-        "echo 'failSwapOn: false' >>/var/lib/kubelet/config.yaml",
+        "echo 'failSwapOn: false' >>/var/lib/kubelet/config.yaml; sed -i /swap/d /etc/fstab",
     );
+}
+
+#[test]
+#[ignore = "make test-long"]
+fn a_setting_that_would_fail_after_a_restart_is_refused() {
+    let lab = &TestLab::with("guiderefused", &format!("packages-{OLD}"), &HOSTS);
+    write_inventory_by_init(lab);
 
     let flag = "{name: controllers, value: 'bootstrapsigner,tokencleaner'}";
     let settings = format!(

@@ -86,7 +86,7 @@ fn start_cloud_cluster(name: &str) -> KubeCluster {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn a_member_is_found_without_its_address_in_the_inventory() {
     let cluster = start_cloud_cluster("publicmember");
     let lab = &cluster.0;
@@ -134,7 +134,7 @@ fn a_member_is_found_without_its_address_in_the_inventory() {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn dead_nodes_are_replaced_without_their_addresses_in_the_inventory() {
     let mut cluster = start_cloud_cluster("publicreplace");
     // In a cluster that has just been started, the controllers may not have a leader yet.

@@ -3,7 +3,7 @@
 
 use crate::cluster_check::ClusterCheck;
 use crate::machines::TestLab;
-use crate::machines::kubernetes::{KubeCluster, NODES, ONE_PLANE};
+use crate::machines::kubernetes::{KubeCluster, NODES};
 use crate::nodes::while_a_service_goes_on;
 use serde_json::{Value, json};
 use std::fs;
@@ -24,14 +24,10 @@ spec:
     spec: {nodeSelector: {kubernetes.io/hostname: node4}, tolerations: [{operator: Exists}], containers: [{name: operator, image: lab/idle:1}]}
 ";
 
-#[test]
-#[ignore = "make test-full"]
-fn one_worker_reboots_and_one_restarts_its_services() {
-    while_a_service_goes_on(KubeCluster::with_one_plane("patch"), &[], |cluster| {
-        cluster.apply(RETURNS);
-        security_updates_are_installed(cluster, &["node4", "node5"]);
-        ClusterCheck::new(cluster, cluster.control_planes(), &ONE_PLANE).assert_healthy("patches");
-    });
+pub fn one_worker_reboots_and_one_restarts_services(cluster: &KubeCluster) {
+    cluster.apply(RETURNS);
+    security_updates_are_installed(cluster, &["node4", "node5"]);
+    cluster.kubectl(&["delete", "deployment/operator"]);
 }
 
 #[test]

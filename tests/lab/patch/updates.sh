@@ -1,6 +1,10 @@
 # Two package sources on the host's disk. libssl is the host's own with a higher version. The kernel is a stand-in: hosts of the lab
 # can't boot one. Only where $kernel is true it has an update.
 set -e
+# A later chapter of a journey gives the same host updates again.
+rm -rf /srv/old /srv/security /srv/updates
+systemctl stop tailscaled myapp@1 2>/dev/null || true
+systemctl reset-failed
 package() { # name, version, source
   mkdir -p /tmp/p/DEBIAN /srv/$3
   [ -e /tmp/p/DEBIAN/control ] || printf 'Package: %s\nArchitecture: all\nMaintainer: lab\nDescription: lab\n' $1 >/tmp/p/DEBIAN/control
@@ -23,9 +27,11 @@ ssl=$(dpkg -S '*/libssl.so.3' | cut -d: -f1)
 mkdir -p /tmp/p/DEBIAN
 dpkg -L $ssl | grep '\.so' | xargs -I{} install -Dm 644 {} /tmp/p{}
 dpkg -s $ssl | grep -v '^Status\|^Version' >/tmp/p/DEBIAN/control
-package $ssl 9 security
+version=$(dpkg-query -Wf '${Version}' $ssl)
+case $version in *.*) version=9 ;; *) version=$((version + 1)) ;; esac
+package $ssl $version security
 # Both use libssl. Nobody knows what the first one carries.
 for name in tailscaled myapp@1; do systemd-run --quiet --unit=$name sh -c 'sleep infinity | openssl dgst' >&2; done
-mv /etc/apt/sources.list.d /root/
+[ ! -e /etc/apt/sources.list.d ] || mv /etc/apt/sources.list.d /root/
 printf 'deb [trusted=yes] file:/srv/%s ./\n' security updates >/etc/apt/sources.list
 echo $ssl

@@ -19,7 +19,7 @@ fn rename_unit(lab: &TestLab, host: &str, old: &str, new: &str) {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn untidy_nodes_work_or_are_refused_by_name() {
     let mut cluster = KubeCluster::with_one_plane("q-nodes");
     cluster.0.more(&["node7"]);
@@ -65,7 +65,7 @@ const MOVE_SCHEDULER_KUBECONFIG: &str = "set -e; cd /etc/kubernetes; mv schedule
 sed 's, path: /etc/kubernetes/scheduler.conf, path: /srv/scheduler,' manifests/kube-scheduler.yaml >new; mv new manifests/kube-scheduler.yaml";
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn static_pods_with_files_elsewhere_are_renewed_and_copied() {
     let nodes = ["node1", "node2", "node3", "node4"];
     let cluster = KubeCluster::of_kubeadm("q-pods", OLD, &nodes);

@@ -225,7 +225,7 @@ impl ShopCluster {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn deletions_are_undone_while_others_write() {
     let shop = ShopCluster::new("objects");
     shop.create_objects();

@@ -36,7 +36,7 @@ impl Drop for TcpForwarder {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn endpoint_moves_from_a_node_over_two_balancers_to_local_ones() {
     let cluster = KubeCluster::of_lab(TestLab::with(
         "endpoint",

@@ -181,19 +181,13 @@ fn replace_machine(lab: &TestLab, host: &str) {
     run_shown(lab, &["replace-node", host, "--in-place", "--yes"], &[]).says(0, &[]);
 }
 
-#[test]
-#[ignore = "make test-full"]
-fn five_nodes_of_kubespray_get_new_keys_while_they_serve() {
-    let cluster = KubeCluster::of_lab(TestLab::with(
-        "rotate-kubespray",
-        &format!("kubespray-{NEW}"),
-        &NODES[..5],
-    ));
+/// For five nodes of kubespray.
+pub fn all_keys_are_rotated(cluster: &KubeCluster) {
     let lab = &cluster.0;
     cluster.apply(TOKEN_SECRET);
     lab.sh("node1", "kubeadm token create abcdef.0123456789abcdef --ttl 0; cd /etc/kubernetes; install -o ops -m 600 admin.conf ops.conf");
-    start_reader(&cluster);
-    rotate_keys(&cluster, false);
+    start_reader(cluster);
+    rotate_keys(cluster, false);
     run_shown(lab, &COMMIT, &["--plan"]).says(
         0,
         &[
@@ -204,9 +198,8 @@ fn five_nodes_of_kubespray_get_new_keys_while_they_serve() {
     );
     lab.sh("node1", "rm /etc/kubernetes/ops.conf");
     replace_machine(lab, "node5");
-    commit_keys(&cluster, false);
+    commit_keys(cluster, false);
     assert_eq!(lab.sh("node1", "kubeadm token list"), "");
-    assert_healthy(&cluster, "the rotation");
 }
 
 #[test]
@@ -282,7 +275,7 @@ done >/dev/null
 base64 -w0 /etc/kubernetes/pki/ca.crt"#;
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn recover_leads_out_of_expired_cas() {
     let cluster = KubeCluster::of_kubeadm("rotate-expired", NEW, &NODES[..4]);
     let lab = &cluster.0;

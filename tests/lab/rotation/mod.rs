@@ -3,7 +3,7 @@
 
 mod endpoint;
 mod etcd;
-mod kubernetes;
+pub mod kubernetes;
 
 use crate::machines::{FinishedCommand, TestLab};
 

@@ -3,7 +3,7 @@
 
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::fencing::BmcEmulators;
-use crate::machines::kubernetes::{KubeCluster, NEW, NODES, ONE_PLANE, PLANES, WEB};
+use crate::machines::kubernetes::{KubeCluster, NEW, NODES, PLANES, WEB};
 use crate::machines::{FinishedCommand, finish};
 use crate::oracle;
 use serde_json::{Value, json};
@@ -184,12 +184,9 @@ fn browse(daemon: &ServeDaemon<'_>, tokens: &Value, situation: &str) -> Finished
     finish(browser.args([script, &base, &tokens, pictures, situation]))
 }
 
-#[test]
-#[ignore = "make test-full"]
-fn people_and_programs_see_the_cluster_and_work_on_it() {
-    let cluster = KubeCluster::with_one_plane("pages");
+pub fn people_and_programs_work_on_the_cluster(cluster: &KubeCluster) {
     let lab = &cluster.0;
-    let (one, tokens) = daemon_for_people(&cluster, 2);
+    let (one, tokens) = daemon_for_people(cluster, 2);
     lab.succeed(&[
         "heal",
         "pause",
@@ -211,11 +208,6 @@ fn people_and_programs_see_the_cluster_and_work_on_it() {
         );
     }
     browse(&one, &tokens, "with updates").says(0, &[]);
-    // The checker wants no agent on any host, and a daemon keeps its own.
-    one.kill();
-    ClusterCheck::new(&cluster, cluster.control_planes(), &ONE_PLANE)
-        .assert_healthy("a drain and a patch from the browser");
-    let one = first(&cluster, &tokens);
     a_task_that_is_resumed_is_a_new_run(&one);
     strange_requests_are_answered(&one);
     cluster.until("the daemon has predicted the loss of nodes", || {
@@ -225,7 +217,7 @@ fn people_and_programs_see_the_cluster_and_work_on_it() {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn disasters_are_shown_and_a_dead_node_is_replaced_in_the_browser() {
     let cluster = KubeCluster::new("serve");
     let lab = &cluster.0;
@@ -390,7 +382,7 @@ fn strange_requests_are_answered(daemon: &ServeDaemon<'_>) {
 
 /// The one that leads is killed in the middle of a backup. The other takes it again; nothing is missed, and nothing done twice.
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn another_daemon_takes_over() {
     let cluster = KubeCluster::with_one_plane("takeover");
     let (settings, tokens) = prepare(&cluster);

@@ -132,7 +132,7 @@ fn try_changes(name: &str, is_chosen: impl Fn(&str) -> bool) {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn some_bad_changes_leave_the_cluster_as_it_was() {
     let chosen = [
         "volume",

@@ -106,7 +106,7 @@ fn count_markers(lab: &TestLab) -> [String; 3] {
 }
 
 #[test]
-#[ignore = "make test-full, and with every step in make test-long"]
+#[ignore = "make test-long"]
 fn secrets_are_encrypted_and_rotated_and_an_older_snapshot_is_restored() {
     let cluster = KubeCluster::of_kubeadm("settings-keys", NEW, &HOSTS);
     let lab = &cluster.0;

@@ -21,7 +21,7 @@ resources:
 ";
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn differences_are_only_reported_and_kubesprays_key_is_rotated() {
     let cluster = start_cluster("settings-spray", "kubespray", &SMALL);
     differences_are_reported(&cluster);

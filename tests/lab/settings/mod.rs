@@ -83,7 +83,7 @@ fn audit_variables() -> Value {
 }
 
 #[test]
-#[ignore = "make test-full, and with every step in make test-long"]
+#[ignore = "make test-long"]
 fn audit_logging_is_turned_on_and_survives_an_upgrade() {
     let cluster = KubeCluster::of_kubeadm("settings-audit", OLD, &HOSTS);
     let lab = &cluster.0;
@@ -208,8 +208,9 @@ fn a_locked_gate_stops_the_upgrade_before_any_drain(cluster: &KubeCluster) {
         .assert_healthy("an upgrade");
 }
 
-/// For a cluster that `apply` has just made of node1 and node2.
-pub fn settings_are_compared_and_one_is_changed(lab: &TestLab) {
+/// For a cluster that `apply` has just made of node1 and node4.
+pub fn settings_are_compared_and_one_is_changed(cluster: &KubeCluster) {
+    let lab = &cluster.0;
     assert_in_line(lab);
     for (variables, code, text) in [
         (
@@ -248,11 +249,11 @@ pub fn settings_are_compared_and_one_is_changed(lab: &TestLab) {
     }
     declare(lab, &json!({}));
     let own = lab.write(
-        "host_vars/node2/kubelet.yml",
+        "host_vars/node4/kubelet.yml",
         "kubelet_configuration: {maxPods: 150}",
     );
     apply(lab, &[])
-        .says(0, &["node2: the kubelet lacks maxPods: 150", MATCHES])
+        .says(0, &["node4: the kubelet lacks maxPods: 150", MATCHES])
         .is_shown_in("settings.md", "kopsrun apply -i inventory.yml --yes");
     let capacity = [
         "kubectl",

@@ -13,7 +13,7 @@ const KUBELET: &str = "kubelet_configuration";
 const NODES: [&str; 2] = ["node1", "node4"];
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn one_control_plane_node_recovers_by_itself_and_passes_the_cis_benchmark() {
     let machines = EmptyMachines::with_version("settings-one", NEW, &NODES[..1], &NODES[1..]);
     machines.0.succeed(&["apply", "--yes"]);

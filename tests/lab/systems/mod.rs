@@ -135,7 +135,7 @@ fn a_cluster_lives_on_dnf_4() {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn a_cluster_lives_on_dnf_5() {
     cluster_lives_on_rpm("dnf5");
 }

@@ -23,7 +23,7 @@ fn put_behind_proxy(lab: &TestLab, host: &str) -> String {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn a_cluster_lives_behind_a_proxy_and_gets_containerd_2() {
     let mut lab = two_machines("proxy", "debian13");
     put_behind_proxy(&lab, "node1");

@@ -269,7 +269,7 @@ grep -rl /usr/local/bin /etc/systemd/system /etc/containerd | xargs sed -i s,/us
 systemctl daemon-reload; systemctl restart containerd kubelet kube-proxy";
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn a_read_only_usr_takes_only_programs_of_opt() {
     let mut cluster = KubeCluster::with_one_plane("flatcar");
     cluster.0.start_machine("flatcar", "node7");

@@ -85,7 +85,7 @@ fn is_running(patch: &mut Child) -> bool {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn a_volume_that_rebuilds_holds_the_next_node() {
     let cluster = KubeCluster::with_one_plane("copies");
     let lab = &cluster.0;
@@ -229,18 +229,14 @@ fn apply_keeps_the_node_of_the_last_copy(cluster: &KubeCluster) {
     assert!(!cluster.cordoned("node5"));
 }
 
-#[test]
-#[ignore = "make test-full"]
-fn all_commands_pass_the_same_gate() {
-    let cluster = healing::workers(KubeCluster::with_one_plane("gate"));
-    define_resources(&cluster);
-    write_volume(&cluster, None, 0);
+pub fn all_commands_pass_the_same_gate(cluster: &KubeCluster) {
+    define_resources(cluster);
+    write_volume(cluster, None, 0);
     cluster.0.write("group_vars/all.yml", IMPATIENT_RULE);
 
-    run_case!(prometheus_holds_a_drain(&cluster));
-    run_case!(a_copy_that_fails_during_the_question_is_awaited(&cluster));
-    run_case!(healing_spares_the_only_healthy_copy(&cluster));
-    run_case!(a_second_try_waits_for_the_last_rebuild(&cluster));
-    ClusterCheck::new(&cluster, cluster.control_planes(), &ONE_PLANE).assert_healthy("the gates");
-    run_case!(apply_keeps_the_node_of_the_last_copy(&cluster));
+    run_case!(prometheus_holds_a_drain(cluster));
+    run_case!(a_copy_that_fails_during_the_question_is_awaited(cluster));
+    run_case!(healing_spares_the_only_healthy_copy(cluster));
+    run_case!(a_second_try_waits_for_the_last_rebuild(cluster));
+    run_case!(apply_keeps_the_node_of_the_last_copy(cluster));
 }

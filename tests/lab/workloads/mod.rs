@@ -147,7 +147,7 @@ pub fn expire_certificates(lab: &TestLab, signer: &str, host: &str, files: &[&st
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn a_fault_that_sleeps_stops_the_upgrade_at_the_first_node() {
     let cluster = KubeCluster::on("sleeping", OLD, &ONE_PLANE);
     let lab = &cluster.0;
@@ -238,30 +238,26 @@ fn a_fault_that_sleeps_stops_the_upgrade_at_the_first_node() {
     ClusterCheck::new(&cluster, &["node1"], &ONE_PLANE).assert_healthy("the upgrade");
 }
 
-#[test]
-#[ignore = "make test-full"]
-fn a_machine_leaves_only_as_the_live_cluster_allows() {
-    let cluster = KubeCluster::with_one_plane("leaving");
+pub fn machine_leaves_as_the_cluster_allows(cluster: &KubeCluster) {
     let lab = &cluster.0;
-    cluster.serve_web();
-    run_case!(access::services_are_reached(&cluster));
+    run_case!(access::services_are_reached(cluster));
     run(lab, "node cordon node4 --dry-run").says(0, &["node4 would be cordoned"]);
     assert!(!cluster.cordoned("node4"));
     run_case!(swapped_addresses_are_refused(lab));
     run_case!(a_disabled_unit_forbids_the_reboot(lab));
-    run_case!(an_old_record_does_not_keep_a_node(&cluster));
-    run_case!(data_of_drained_pods_need_consent(&cluster));
-    run_case!(a_node_stays_until_its_pods_run_elsewhere(&cluster));
+    run_case!(an_old_record_does_not_keep_a_node(cluster));
+    run_case!(data_of_drained_pods_need_consent(cluster));
+    run_case!(a_node_stays_until_its_pods_run_elsewhere(cluster));
 
     lab.sh("node4", "mkdir /srv/db");
     cluster.apply(DATABASE);
-    wait_for_replicas(&cluster, "statefulset/db", "1");
+    wait_for_replicas(cluster, "statefulset/db", "1");
     let volume = "PersistentVolume db at /srv/db (claim default/data-db-0, used by default/db-0)";
     run(lab, "node drain node4 --yes").says(5, &["default/db-0 (its volume is bound to a node)"]);
     run(lab, "remove-node node4 --yes --output json")
         .says(5, &[volume, r#""argv":["--abandon-volumes"]"#]);
     lab.run(&["kill", "node4"]);
-    falls_silent(&cluster, "node4");
+    falls_silent(cluster, "node4");
     run(lab, "replace-node node4 --yes").says(
         5,
         &[
@@ -287,7 +283,7 @@ fn a_machine_leaves_only_as_the_live_cluster_allows() {
     cluster.kubectl(&["delete", "statefulset", "db"]);
 
     lab.run(&["kill", "node6"]);
-    falls_silent(&cluster, "node6");
+    falls_silent(cluster, "node6");
     run(lab, "remove-node node6 --yes --fenced node6").says(0, &["wipe the old machine of node6"]);
     let text = fs::read_to_string(lab.inventory()).expect("an inventory");
     fs::write(
@@ -303,8 +299,6 @@ fn a_machine_leaves_only_as_the_live_cluster_allows() {
             .contains("these nodes are not in the inventory: node6")
     });
     arrange(lab, &["node1"], &["node4", "node6"], &[]);
-    ClusterCheck::new(&cluster, &["node1"], &["node1", "node4", "node6"])
-        .assert_healthy("all of that");
 }
 
 fn swapped_addresses_are_refused(lab: &TestLab) {
@@ -425,7 +419,7 @@ fn an_old_record_does_not_keep_a_node(cluster: &KubeCluster) {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn a_cluster_that_was_off_for_a_year_comes_back_with_one_command() {
     let nodes = ["node1", "node2", "node3", "node4"];
     let cluster = KubeCluster::on("year", NEW, &nodes);
