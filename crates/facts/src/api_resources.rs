@@ -67,14 +67,7 @@ impl ServedResource {
     /// Returns true if `name`, from `SnapshotSummary::resources`, is one of the names under which
     /// etcd may store this resource.
     pub fn is_stored_as(&self, name: &str) -> bool {
-        let older = [
-            ("controllers", "replicationcontrollers"),
-            ("ingress", "ingresses"),
-        ];
-        let name = older
-            .iter()
-            .find(|pair| pair.0 == name)
-            .map_or(name, |pair| pair.1);
+        let name = crate::registry_prefix::to_api_name(name);
         let is_built_in = !self.group().contains('.') || self.group().ends_with(".k8s.io");
         name == format!("{}.{}", self.plural, self.group()) || is_built_in && name == self.plural
     }

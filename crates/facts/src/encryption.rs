@@ -4,11 +4,12 @@
 //! file, and no type in this module can be printed.
 
 use crate::machine::{has_changed_since_start, read_machine};
+use crate::registry_prefix::{RegistryPrefix, find_resource, split_resource};
 use crate::settings::parse_document;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use constcat::concat;
 use kopsrun_backup::find_certificates::HostFile;
-use kopsrun_backup::snapshot::resource;
+use kopsrun_backup::snapshot::objects::list_value_keys;
 use kopsrun_backup::{ProviderKey, clean_path, key_of_value};
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::machine::layout::ENCRYPTION_DIR;
@@ -16,11 +17,13 @@ use kopsrun_cluster::machine::{ComponentConfig, ComponentKind};
 use kopsrun_cluster::{EtcdCluster, RemoteHost};
 use kopsrun_safe_types::secret::Secret;
 use kopsrun_step_engine::hint::suggest_command;
+use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationError, host_files};
 use rand::Rng;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 pub const FLAG: &str = "encryption-provider-config";
 /// The path of the encryption configuration if kopsrun turns the encryption on.
@@ -33,9 +36,8 @@ pub const RETIRED_FILE: &str = concat!(ENCRYPTION_DIR, "/retired.json");
 /// values have left the database. Its value is the cluster ID, so it has no effect after a restore.
 pub const ROTATION_MARK: &str = "/kopsrun/secrets-rotation";
 pub const SECRETS: &str = "secrets";
-/// The etcd prefix under which the API servers store their objects.
-pub const REGISTRY: &str = "/registry/";
-pub const SECRETS_PREFIX: &str = concat!(REGISTRY, SECRETS, "/");
+/// The folder of the Secrets, below the [`RegistryPrefix`].
+pub const SECRETS_FOLDER: &str = concat!(SECRETS, "/");
 const IDENTITY: &str = "identity";
 const KMS: &str = "kms";
 const OWN_NAME: &str = "kopsrun-";
@@ -232,18 +234,40 @@ impl EncryptionFile {
 
     /// Returns whether new Secrets are written encrypted.
     pub fn encrypts_secrets(&self) -> bool {
-        let covers = |entry: &&EncryptedResources| {
-            entry
-                .resources
-                .iter()
-                .any(|resource| [SECRETS, "*.", "*.*"].contains(&resource.as_str()))
+        self.encrypts_resource(SECRETS)
+    }
+
+    /// Returns whether new objects of a resource of [`find_resource`] are written encrypted. As in
+    /// the API server, its own name counts first, then the wildcard of its group, then `*.*`.
+    pub fn encrypts_resource(&self, stored: &str) -> bool {
+        let Some((plural, group)) = split_resource(stored) else {
+            return false;
         };
-        let first = self
-            .0
-            .iter()
-            .find(covers)
-            .and_then(|entry| entry.keys.first());
+        let find_entry = |name: &str, group: Option<&str>| {
+            let is_match = |listed: &String| {
+                let (own_name, own_group) = listed.split_once('.').unwrap_or((listed, ""));
+                own_name == name && group.is_none_or(|group| group == own_group)
+            };
+            self.0
+                .iter()
+                .find(|entry| entry.resources.iter().any(is_match))
+        };
+
+        let entry = find_entry(plural, group)
+            .or_else(|| find_entry("*", Some(group?)))
+            .or_else(|| find_entry("*", Some("*")));
+        let first = entry.and_then(|entry| entry.keys.first());
         first.is_some_and(|key| !key.is_identity())
+    }
+
+    /// Returns the folder below the [`RegistryPrefix`] that has all values of [`Self::meant_entries`].
+    pub fn choose_folder(&self) -> &'static str {
+        let mut resources = self.meant_entries().flat_map(|entry| &entry.resources);
+        if resources.all(|name| name == SECRETS) {
+            SECRETS_FOLDER
+        } else {
+            ""
+        }
     }
 
     /// Returns a copy in which `change` is applied to the keys of each of [`Self::meant_entries`].
@@ -387,6 +411,34 @@ impl NodeEncryption {
             .as_ref()
             .is_some_and(|file| file.content.encrypts_secrets())
     }
+
+    pub fn registry(&self) -> RegistryPrefix {
+        RegistryPrefix::from_api_server(&self.api_server)
+    }
+}
+
+/// Returns the resources that have values in plain text, although one of the `nodes` encrypts them.
+pub fn list_plain_resources(counts: &[ValueCount], nodes: &[&NodeEncryption]) -> BTreeSet<String> {
+    let files = nodes.iter().flat_map(|node| &node.file);
+    let plain = counts.iter().filter(|count| count.key.is_none());
+    let resources = plain.map(|count| &count.resource);
+    resources
+        .filter(|resource| {
+            files
+                .clone()
+                .any(|file| file.content.encrypts_resource(resource))
+        })
+        .cloned()
+        .collect()
+}
+
+/// Names these resources for a message.
+pub fn describe_resources(resources: &BTreeSet<String>) -> String {
+    let names = resources.iter().map(|name| match name.as_str() {
+        SECRETS => "Secrets".to_owned(),
+        other => other.escape_debug().to_string(),
+    });
+    list_some(names)
 }
 
 /// The number of etcd's values that belong to one resource and have one key.
@@ -398,27 +450,54 @@ pub struct ValueCount {
     pub values: u64,
 }
 
-/// Counts the values under `prefix` by resource and key. Reads all of them, but keeps none.
+/// The numbers of values, by resource and key.
+#[derive(Default)]
+struct ValueCounter(BTreeMap<(String, Option<ProviderKey>), u64>);
+
+impl ValueCounter {
+    fn add_value(&mut self, path: &str, key: Option<ProviderKey>) {
+        *self.0.entry((find_resource(path), key)).or_default() += 1;
+    }
+
+    fn into_counts(self) -> Vec<ValueCount> {
+        let counts = self
+            .0
+            .into_iter()
+            .map(|((resource, key), values)| ValueCount {
+                resource,
+                key,
+                values,
+            });
+        counts.collect()
+    }
+}
+
+/// Counts the values in a `folder` of the `registry` by resource and key. Reads all of them, but
+/// keeps none.
 pub async fn count_values(
     etcd: &EtcdCluster,
-    prefix: &str,
+    registry: &RegistryPrefix,
+    folder: &str,
 ) -> Result<Vec<ValueCount>, OperationError> {
-    let mut counts = BTreeMap::<_, u64>::new();
+    let mut counter = ValueCounter::default();
     let count = |key: &[u8], value: &[u8]| {
-        *counts
-            .entry((resource(key), key_of_value(value)))
-            .or_default() += 1;
+        counter.add_value(&registry.strip_key(key), key_of_value(value));
     };
-    etcd.scan(prefix, count).await?;
+    etcd.scan(&registry.to_key(folder), count).await?;
+    Ok(counter.into_counts())
+}
 
-    let counts = counts
-        .into_iter()
-        .map(|((resource, key), values)| ValueCount {
-            resource,
-            key,
-            values,
-        });
-    Ok(counts.collect())
+/// Does the same as [`count_values`] for the whole `registry` in a snapshot file.
+pub fn count_snapshot_values(
+    snapshot: &Path,
+    registry: &RegistryPrefix,
+) -> Result<Vec<ValueCount>, OperationError> {
+    let values = list_value_keys(snapshot, &registry.to_key(""));
+    let mut counter = ValueCounter::default();
+    for (name, key) in values.map_err(|why| OperationError::new(why.to_string()))? {
+        counter.add_value(&registry.strip_key(&name), key);
+    }
+    Ok(counter.into_counts())
 }
 
 /// Returns the value that [`ROTATION_MARK`] has in this cluster during a rotation.
@@ -494,5 +573,33 @@ resources:
         let file = file.with_readers([&key, &key]);
         assert_eq!([file.0[0].keys.len(), file.0[1].keys.len()], [1, 4]);
         assert_eq!(key.number(), Some(7));
+    }
+
+    #[test]
+    fn a_resource_is_encrypted_by_its_name_or_by_a_wildcard() {
+        let stored =
+            "secrets events controllers deployments ingress pandas.zoo.io newthings ranges";
+        let list_encrypted = |names: &str| {
+            let file =
+                EncryptionFile::parse(FILE.replace("'*.*'", names).as_bytes()).expect("a file");
+            let encrypted = stored
+                .split(' ')
+                .filter(|name| file.encrypts_resource(name));
+            encrypted.collect::<Vec<_>>().join(" ")
+        };
+
+        assert_eq!(
+            list_encrypted("'*.*'"),
+            "secrets controllers deployments ingress pandas.zoo.io newthings"
+        );
+        assert_eq!(list_encrypted("'*.'"), "secrets controllers");
+        assert_eq!(
+            list_encrypted("'*.apps', '*.zoo.io'"),
+            "deployments pandas.zoo.io"
+        );
+        assert_eq!(
+            list_encrypted("ingresses.networking.k8s.io, secrets.zoo.io"),
+            "ingress"
+        );
     }
 }

@@ -56,6 +56,7 @@ pub mod pod_census;
 pub mod ports;
 pub mod proxy;
 pub mod recent_backup;
+pub mod registry_prefix;
 pub mod restart_mark;
 pub mod restored_pods;
 pub mod served_certificate;

@@ -2,7 +2,9 @@
 
 use indexmap::IndexSet;
 use kopsrun_facts::configuration::group_by_text;
-use kopsrun_facts::encryption::{NodeEncryption, REGISTRY, SECRETS, ValueCount, describe_key};
+use kopsrun_facts::encryption::{
+    NodeEncryption, SECRETS, ValueCount, describe_key, list_plain_resources,
+};
 use kopsrun_facts::encryption_faults;
 use kopsrun_state::{ClusterState, PlanResult, StateReader};
 use kopsrun_step_engine::OperationError;
@@ -55,7 +57,7 @@ fn build_status(site: &ClusterSite, state: &ClusterState) -> PlanResult<SecretsS
     if nodes.is_empty() {
         return Err(OperationError::new("no control-plane host has an API server").into());
     }
-    let counts = state.stored_values(REGISTRY)?;
+    let counts = state.stored_values(&nodes[0].registry(), "")?;
     let is_unfinished = state.is_rotation_unfinished(&nodes)?;
 
     let mut found = SecretsStatus {
@@ -70,19 +72,26 @@ fn build_status(site: &ClusterSite, state: &ClusterState) -> PlanResult<SecretsS
     found.problems.extend(group_by_text(
         faults.iter().map(|(host, text)| (&**host, text.clone())),
     ));
-    found.problems.extend(found.list_problems(is_unfinished));
+    let has_plain_values = !list_plain_resources(counts, &nodes).is_empty();
+    found
+        .problems
+        .extend(found.list_problems(is_unfinished, has_plain_values));
     Ok(found)
 }
 
 /// Returns the counts of Secrets, and of other values that are encrypted or are meant to be.
 fn select_values(counts: &[ValueCount], nodes: &[&NodeEncryption]) -> Vec<StoredValues> {
     let files = nodes.iter().flat_map(|node| &node.file);
-    let entries = files.flat_map(|file| file.content.meant_entries());
-    let meant: Vec<_> = entries.flat_map(|entry| &entry.resources).collect();
+    let is_meant = |resource: &str| {
+        resource == SECRETS
+            || files
+                .clone()
+                .any(|file| file.content.encrypts_resource(resource))
+    };
 
     let mut selected = BTreeMap::<_, u64>::new();
     for count in counts {
-        if count.key.is_some() || count.resource == SECRETS || meant.contains(&&count.resource) {
+        if count.key.is_some() || is_meant(&count.resource) {
             let key = describe_key(count.key.as_ref());
             *selected.entry((count.resource.clone(), key)).or_default() += count.values;
         }
@@ -114,7 +123,7 @@ fn list_keys(node: &NodeEncryption) -> ApiServerKeys {
 }
 
 impl SecretsStatus {
-    fn list_problems(&self, is_unfinished: bool) -> Vec<String> {
+    fn list_problems(&self, is_unfinished: bool, has_plain_values: bool) -> Vec<String> {
         let mut problems = Vec::new();
         for server in &self.api_servers {
             for StoredValues {
@@ -152,6 +161,11 @@ impl SecretsStatus {
                 "some Secrets have an old key or none; to write them again: kopsrun secrets rotate"
                     .to_owned(),
             );
+        } else if has_plain_values {
+            problems.push(
+                "some other objects are in plain text; to encrypt them: kopsrun secrets rotate"
+                    .to_owned(),
+            );
         }
         problems
     }
@@ -161,6 +175,7 @@ impl SecretsStatus {
 pub(crate) mod tests {
     use super::*;
     use kopsrun_backup::find_certificates::HostFile;
+    use kopsrun_cluster::machine::ComponentConfig;
     use kopsrun_facts::encryption::{EncryptionFile, EncryptionKey, InstalledKeys};
     use kopsrun_safe_types::secret::Secret;
     use kopsrun_state::PlantedState;
@@ -168,18 +183,25 @@ pub(crate) mod tests {
 
     pub(crate) const INVENTORY: &str = "[kube_control_plane]\nnode1\nnode2\n";
 
-    /// Plants a cluster in which node1 encrypts and node2 is empty. etcd has four Secrets under
-    /// `prefix`.
-    pub(crate) fn plant_secrets(state: &mut PlantedState, prefix: &str, is_plain: bool) {
+    /// Plants a cluster in which node1 encrypts and node2 is empty. Its `--etcd-prefix` is `/own`, and
+    /// etcd has four values of `resource` under `prefix`. node1 encrypts that resource and Secrets.
+    pub(crate) fn plant_values(
+        state: &mut PlantedState,
+        prefix: &str,
+        resource: &str,
+        is_plain: bool,
+    ) {
         let key = EncryptionKey::generate(1);
         let count = ValueCount {
-            resource: SECRETS.to_owned(),
+            resource: resource.to_owned(),
             key: (!is_plain).then(|| key.id()),
             values: 4,
         };
         state.plant(&["stored_values", prefix], vec![count]);
         state.plant(&["has_key_rotation_mark"], false);
 
+        let mut content = EncryptionFile::for_secrets(vec![key, EncryptionKey::identity()]);
+        content.0[0].resources.push(resource.to_owned());
         let file = InstalledKeys {
             path: "/keys".to_owned(),
             found: HostFile {
@@ -188,13 +210,16 @@ pub(crate) mod tests {
                 group: "root".to_owned(),
                 bytes: Secret::new(Vec::new()),
             },
-            content: EncryptionFile::for_secrets(vec![key, EncryptionKey::identity()]),
+            content,
         };
         for (host, file) in [("node1", Some(file)), ("node2", None)] {
             let node = NodeEncryption {
                 host: host.to_owned(),
                 has_api_server: file.is_some(),
-                api_server: Default::default(),
+                api_server: ComponentConfig {
+                    flags: vec![("etcd-prefix".to_owned(), "/own".to_owned())],
+                    ..ComponentConfig::default()
+                },
                 file,
                 retired: None,
                 is_loaded: true,
@@ -207,10 +232,20 @@ pub(crate) mod tests {
     fn an_empty_host_is_no_api_server_without_keys() {
         let cluster = TestCluster::with_inventory(INVENTORY);
         let mut state = PlantedState::new(&cluster.cx);
-        plant_secrets(&mut state, REGISTRY, false);
+        plant_values(&mut state, "/own/", SECRETS, false);
 
         let status = state.result(|state| build_status(&cluster.cx.site, state));
         assert_eq!(status.problems, [""; 0]);
         assert_eq!(status.hosts_without_api_server, ["node2"]);
+    }
+
+    #[test]
+    fn other_resources_in_plain_text_are_a_problem() {
+        let cluster = TestCluster::with_inventory(INVENTORY);
+        let mut state = PlantedState::new(&cluster.cx);
+        plant_values(&mut state, "/own/", "configmaps", true);
+
+        let status = state.result(|state| build_status(&cluster.cx.site, state));
+        assert!(status.problems[0].contains("other objects are in plain text"));
     }
 }

@@ -1,8 +1,11 @@
 //! The facts about the encryption of Secrets.
 
 use super::{ClusterHost, ClusterState, PlanResult, collect_all};
-use kopsrun_facts::encryption::{self, NodeEncryption, SECRETS_PREFIX, ValueCount};
+use kopsrun_backup::BackupSet;
+use kopsrun_facts::encryption::{self, NodeEncryption, SECRETS_FOLDER, ValueCount};
 use kopsrun_facts::encryption_faults;
+use kopsrun_facts::registry_prefix::RegistryPrefix;
+use std::sync::Arc;
 
 impl ClusterState {
     /// Returns the encryption of each of these control-plane hosts.
@@ -10,11 +13,34 @@ impl ClusterState {
         collect_all(hosts.iter().map(|host| self.host(host).encryption()))
     }
 
-    /// Returns the number of etcd's values under `prefix`, by resource and key. It reads them all.
-    pub fn stored_values(&self, prefix: &str) -> PlanResult<&[ValueCount]> {
-        let scanned = prefix.to_owned();
-        self.observe(&["stored_values", prefix], async move |reader| {
-            encryption::count_values(reader.etcd().await?, &scanned).await
+    /// Returns the number of etcd's values in a `folder` of the `registry`, by resource and key. It
+    /// reads them all.
+    pub fn stored_values(
+        &self,
+        registry: &RegistryPrefix,
+        folder: &'static str,
+    ) -> PlanResult<&[ValueCount]> {
+        let scanned = registry.clone();
+        self.observe(
+            &["stored_values", &registry.to_key(folder)],
+            async move |reader| {
+                encryption::count_values(reader.etcd().await?, &scanned, folder).await
+            },
+        )
+        .map(Vec::as_slice)
+    }
+
+    /// Does the same as [`Self::stored_values`] for the whole `registry` in the set's snapshot.
+    pub fn snapshot_values(
+        &self,
+        set: &BackupSet,
+        registry: &RegistryPrefix,
+    ) -> PlanResult<&[ValueCount]> {
+        let file = Arc::clone(self.verified_snapshot(set)?);
+        let key = ["snapshot_values", &set.manifest.set, &registry.to_key("")];
+        let registry = registry.clone();
+        self.observe_secret(&key, async move |_| {
+            encryption::count_snapshot_values(file.path(), &registry)
         })
         .map(Vec::as_slice)
     }
@@ -32,19 +58,33 @@ impl ClusterState {
         Ok(encryption_faults::has_waiting_key(nodes) || self.has_key_rotation_mark()?)
     }
 
-    /// Returns why a rotation is needed before the Secrets count as encrypted, or `None` if none
-    /// is. May read all Secrets from etcd.
-    pub fn encryption_gap(&self, nodes: &[&NodeEncryption]) -> PlanResult<Option<&'static str>> {
+    /// Returns why a rotation is needed before the Secrets, and the other resources of the encryption
+    /// configuration, count as encrypted. Returns `None` if none is needed.
+    pub fn encryption_gap(&self, nodes: &[&NodeEncryption]) -> PlanResult<Option<String>> {
         if !nodes.iter().all(|node| node.encrypts_secrets()) {
-            return Ok(Some("Secrets are not encrypted"));
+            return Ok(Some("Secrets are not encrypted".to_owned()));
         }
         if self.is_rotation_unfinished(nodes)? {
-            return Ok(Some("the rotation of the Secrets' key is not finished"));
+            return Ok(Some(
+                "the rotation of the Secrets' key is not finished".to_owned(),
+            ));
         }
+        self.describe_plain_values(nodes)
+    }
 
-        let secrets = self.stored_values(SECRETS_PREFIX)?;
-        let has_plain = secrets.iter().any(|count| count.key.is_none());
-        Ok(has_plain.then_some("etcd has Secrets in plain text"))
+    /// Names the resources that the `nodes` encrypt, and that etcd has in plain text. Returns `None`
+    /// if there is none. Reads all Secrets from etcd, or all values if other resources are encrypted.
+    pub fn describe_plain_values(&self, nodes: &[&NodeEncryption]) -> PlanResult<Option<String>> {
+        let Some(node) = nodes.iter().find(|node| node.file.is_some()) else {
+            return Ok(None);
+        };
+        let files = nodes.iter().flat_map(|node| &node.file);
+        let folder = files.map(|file| file.content.choose_folder()).min();
+
+        let counts = self.stored_values(&node.registry(), folder.unwrap_or(SECRETS_FOLDER))?;
+        let plain = encryption::list_plain_resources(counts, nodes);
+        let names = encryption::describe_resources(&plain);
+        Ok((!plain.is_empty()).then(|| format!("etcd has {names} in plain text")))
     }
 }
 

@@ -115,6 +115,20 @@ pub fn read_prefix(path: &Path, prefix: &str) -> Result<BTreeMap<String, Vec<u8>
     Ok(named.collect())
 }
 
+/// Returns each key that begins with `prefix`, and the API servers' key with which its latest value
+/// is encrypted. That is `None` for plain text.
+///
+/// # Errors
+/// The file can't be read as a snapshot.
+pub fn list_value_keys(
+    path: &Path,
+    prefix: &str,
+) -> Result<BTreeMap<Vec<u8>, Option<ProviderKey>>, BoltError> {
+    latest(path, prefix, |change| {
+        Ok(key_of_value(&change.value()?.value))
+    })
+}
+
 /// The differences between two snapshots in one Kubernetes resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct ResourceDifference {

@@ -293,7 +293,7 @@ fn find_encryption_gaps(
         } else {
             DifferenceKind::Encrypt
         };
-        found.add(kind, CLUSTER.to_owned(), gap.to_owned());
+        found.add(kind, CLUSTER.to_owned(), gap);
     }
 
     // kopsrun applies neither of these kubespray variables, so it reports where the cluster

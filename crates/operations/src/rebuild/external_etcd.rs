@@ -8,7 +8,8 @@ use kopsrun_backup::manifest::SetManifest;
 use kopsrun_cluster::{ClusterView, ReleaseVersion};
 use kopsrun_facts::backup_catalog::uses_external_etcd;
 use kopsrun_facts::cluster_identity::check_same_cluster;
-use kopsrun_facts::encryption::{EncryptionFile, EncryptionKey, REGISTRY, SECRETS, describe_key};
+use kopsrun_facts::encryption::{EncryptionFile, EncryptionKey, SECRETS_FOLDER, describe_key};
+use kopsrun_facts::registry_prefix::RegistryPrefix;
 use kopsrun_facts::settings::{items, list_extra_flags};
 use kopsrun_facts::stored_control_plane::StoredControlPlane;
 use kopsrun_state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, StateReader};
@@ -56,7 +57,8 @@ pub(super) fn adopt_live_data(
 ) -> PlanResult<()> {
     refuse_worker_members(site)?;
     let view = require_own_etcd(&contents.set, state)?;
-    let keys = require_encryption_keys(&contents.set, state);
+    let registry = RegistryPrefix::from_api_server(&contents.cluster.command);
+    let keys = require_encryption_keys(&contents.set, &registry, state);
     let stored = state.stored_control_plane()?;
 
     let members = contents.snapshot_manifest.members.iter();
@@ -76,7 +78,7 @@ pub(super) fn adopt_live_data(
 /// Refuses unless etcd works, has the set's cluster, and has no Secret whose key the set lacks.
 pub(crate) fn check_living_etcd(set: &BackupSet, state: &ClusterState) -> PlanResult<()> {
     require_own_etcd(set, state)?;
-    require_encryption_keys(set, state)
+    require_encryption_keys(set, &RegistryPrefix::default(), state)
 }
 
 /// Returns the notes with which the plan begins.
@@ -145,8 +147,12 @@ fn refuse_outdated_set(message: String) -> OperationError {
 }
 
 /// Refuses if a Secret in etcd is encrypted with a key that the set lacks.
-fn require_encryption_keys(set: &BackupSet, state: &ClusterState) -> PlanResult<()> {
-    let secrets = state.stored_values(&format!("{REGISTRY}{SECRETS}/"));
+fn require_encryption_keys(
+    set: &BackupSet,
+    registry: &RegistryPrefix,
+    state: &ClusterState,
+) -> PlanResult<()> {
+    let secrets = state.stored_values(registry, SECRETS_FOLDER);
     let file = state.archived_encryption(set)?;
     // A KMS keeps its keys itself.
     if file.is_some_and(EncryptionFile::has_kms) {

@@ -292,10 +292,7 @@ mod tests {
             ..RestoreEtcdOptions::default()
         };
 
-        let mut manifest = make_backup_set(&[], &[]).manifest;
-        let snapshot = manifest.snapshot.as_mut().expect("a snapshot");
-        let resources = &mut snapshot.summary.resources;
-        resources.insert("namespaces".to_owned(), 4);
+        let manifest = make_backup_set(&[], &[]).manifest;
         let set = BackupSet {
             dir: dir.to_owned(),
             manifest,
@@ -303,7 +300,9 @@ mod tests {
         };
 
         let mut keys = steps::keys::RestoredEncryption::default();
-        keys.has_plain_secrets = true;
+        keys.plain_resources.insert("secrets".to_owned());
+        // With another prefix, the set's summary shows no Kubernetes.
+        keys.registry = Some(Default::default());
 
         let context = restore_context::RestoreContext {
             is_rollback: false,

@@ -107,7 +107,17 @@ impl RestoreContext {
         } else {
             restored_tokens::ALL_DELETED
         };
-        self.set.manifest.has_kubernetes().then(|| note.to_owned())
+        self.may_have_tokens().then(|| note.to_owned())
+    }
+
+    /// Returns true if the set may be of Kubernetes. Its summary shows that only for the default
+    /// `--etcd-prefix`.
+    pub(super) fn may_have_tokens(&self) -> bool {
+        let manifest = &self.set.manifest;
+        let mut archives = manifest.control_planes(&[]).into_iter();
+        manifest.has_kubernetes()
+            || self.keys.registry.is_some()
+            || archives.any(|node| node.has_static_pod("kube-apiserver"))
     }
 
     /// Returns `None` if a restored member is at an address of the set.

@@ -52,9 +52,14 @@ pub(super) fn decide(
     let resources: Vec<_> = meant.flat_map(|entry| entry.resources.clone()).collect();
     let notes = list_notes(&nodes, &resources, unfinished.as_ref());
 
+    let key = unfinished.unwrap_or_else(|| phases::generate_key(&files));
+    let final_file = files.first().map(|file| phases::finish(file, &key));
+    let registry = servers.first().map(|server| server.registry());
     let rotation = KeyRotation {
         cx: cx.clone(),
-        key: unfinished.unwrap_or_else(|| phases::generate_key(&files)),
+        key,
+        final_file: final_file.unwrap_or_default(),
+        registry: registry.unwrap_or_default(),
         resources,
     };
     Ok(RotationFindings {
@@ -154,14 +159,9 @@ fn require_keys(node: &NodeEncryption) -> Result<&InstalledKeys, OperationError>
         .meant_entries()
         .flat_map(|entry| &entry.resources)
         .any(|name| name.contains('*') || name.starts_with("events"));
-    if node
-        .api_server
-        .flag("etcd-prefix")
-        .is_some_and(|prefix| prefix.trim_matches('/') != "registry")
-        || has_events && node.api_server.flag("etcd-servers-overrides").is_some()
-    {
+    if has_events && node.api_server.flag("etcd-servers-overrides").is_some() {
         return Err(OperationError::new(format!(
-            "the API server on {host} has --etcd-prefix or encrypts in a second etcd, so kopsrun can't check that no value has the old key"
+            "the API server on {host} encrypts in a second etcd, so kopsrun can't check that no value has the old key"
         )));
     }
 
@@ -234,15 +234,15 @@ mod tests {
     }
 
     #[test]
-    fn keys_in_a_kms_and_values_under_another_prefix_are_refused() {
+    fn keys_in_a_kms_and_values_in_a_second_etcd_are_refused() {
         let own = "{aescbc: {keys: [{name: a, secret: b}]}}";
         assert_eq!(
-            find_refusal("secrets", own, &[("etcd-prefix", "/registry")]),
+            find_refusal("secrets", own, &[("etcd-prefix", "/other")]),
             None
         );
 
-        let prefix = find_refusal("secrets", own, &[("etcd-prefix", "/other")]);
-        assert!(prefix.expect("a refusal").contains("--etcd-prefix"));
+        let second = find_refusal("events", own, &[("etcd-servers-overrides", "/events#a")]);
+        assert!(second.expect("a refusal").contains("a second etcd"));
         let kms = find_refusal("secrets", "{kms: {name: vault}}", &[]);
         assert!(
             kms.expect("a refusal")

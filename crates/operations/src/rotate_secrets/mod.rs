@@ -16,6 +16,7 @@ use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::encryption::{
     self, EncryptionFile, EncryptionKey, InstalledKeys, RETIRED_FILE, ROTATION_MARK,
 };
+use kopsrun_facts::registry_prefix::RegistryPrefix;
 use kopsrun_safe_types::secret::Secret;
 use kopsrun_state::{ClusterState, PlanResult};
 use kopsrun_step_engine::PlanImpact;
@@ -50,8 +51,11 @@ pub struct RotateOptions {
 pub(crate) struct KeyRotation {
     cx: RunContext,
     key: EncryptionKey,
-    /// The resources that are encrypted, as `snapshot::resource` names them.
+    /// The resources that are encrypted, as the encryption configuration names them.
     resources: Vec<String>,
+    /// The encryption configuration after the rotation.
+    final_file: EncryptionFile,
+    registry: RegistryPrefix,
 }
 
 pub(crate) struct RotationFindings {

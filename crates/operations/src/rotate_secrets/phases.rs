@@ -34,7 +34,7 @@ impl RotationPhase {
     }
 }
 
-fn finish(file: &EncryptionFile, new: &EncryptionKey) -> EncryptionFile {
+pub(super) fn finish(file: &EncryptionFile, new: &EncryptionKey) -> EncryptionFile {
     RotationPhase::ALL
         .iter()
         .fold(file.clone(), |file, phase| phase.advance(&file, new))

@@ -5,10 +5,9 @@ use super::KeyRotation;
 use futures::stream::{self, StreamExt};
 use http::Method;
 use kopsrun_backup::key_of_value;
-use kopsrun_backup::snapshot::resource;
 use kopsrun_facts::api_resources::{ServedResource, list_resources};
 use kopsrun_facts::connections::RunConnections;
-use kopsrun_facts::encryption::REGISTRY;
+use kopsrun_facts::registry_prefix::find_resource;
 use kopsrun_journal::EventSink;
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::wording::count_of;
@@ -31,20 +30,23 @@ pub(super) fn step(rotation: &Arc<KeyRotation>) -> SharedStep {
         .bind_context(rotation)
 }
 
-/// Returns the etcd keys of the values that should be encrypted with the new key, but are not.
+/// Returns the values that should be encrypted with the new key, but are not, as etcd keys without
+/// their prefix.
 async fn list_stale(rotation: &KeyRotation) -> Result<Vec<String>, OperationError> {
     let new = rotation.key.id();
     let mut stale = Vec::new();
     let visit = |key: &[u8], value: &[u8]| {
+        let path = rotation.registry.strip_key(key);
         let is_stale = match key_of_value(value) {
             Some(used) => used != new,
-            None => rotation.resources.contains(&resource(key)),
+            None => rotation.final_file.encrypts_resource(&find_resource(&path)),
         };
         if is_stale {
-            stale.push(String::from_utf8_lossy(key).into_owned());
+            stale.push(path);
         }
     };
-    rotation.cx.etcd().await?.scan(REGISTRY, visit).await?;
+    let prefix = rotation.registry.to_key("");
+    rotation.cx.etcd().await?.scan(&prefix, visit).await?;
     Ok(stale)
 }
 
@@ -56,9 +58,9 @@ async fn check(rotation: &KeyRotation) -> Result<StepCheck, OperationError> {
     ))
 }
 
-/// Returns the API path of the object under this etcd key, or `None` if it can't be determined.
+/// Returns the API path of the object under this etcd key without its prefix, or `None` if it can't be determined.
 fn find_path(served: &[ServedResource], key: &str) -> Option<String> {
-    let stored = resource(key.as_bytes());
+    let stored = find_resource(key);
     let resource = served
         .iter()
         .find(|resource| resource.is_stored_as(&stored))?;
@@ -87,8 +89,8 @@ async fn run(rotation: &KeyRotation) -> Result<(), OperationError> {
     Err(OperationError::new(message).hints(failures))
 }
 
-/// Sends an empty patch for the object under each of the `stale` etcd keys, and returns the failures.
-/// The API server then writes the object only if it is stale, and does so even if it is immutable.
+/// Sends an empty patch for the object under each of the `stale` etcd keys, which have no prefix.
+/// Returns the failures. The API server then writes the object only if it is stale, and does so even if it is immutable.
 pub(crate) async fn rewrite_objects(
     cx: &RunContext,
     stale: &[String],
@@ -96,10 +98,9 @@ pub(crate) async fn rewrite_objects(
     let kube = cx.kube().await?;
     let served = &list_resources(kube).await?;
 
-    let writes = stale.iter().map(async |key| {
-        let name = key.trim_start_matches(REGISTRY);
+    let writes = stale.iter().map(async |name| {
         let path =
-            find_path(served, key).ok_or_else(|| format!("{name}: no API server serves it"))?;
+            find_path(served, name).ok_or_else(|| format!("{name}: no API server serves it"))?;
         tokio::time::sleep(PAUSE).await;
         match kube
             .send(&format!("write {name}"), Method::PATCH, &path, &json!({}))
@@ -146,13 +147,10 @@ mod tests {
         ];
         let path = |key| find_path(&served, key).unwrap_or_default();
         assert_eq!(
-            path("/registry/secrets/web/tls"),
+            path("secrets/web/tls"),
             "/api/v1/namespaces/web/secrets/tls"
         );
-        assert_eq!(
-            path("/registry/a.io/secrets/one"),
-            "/apis/a.io/v1/secrets/one"
-        );
-        assert_eq!(path("/registry/secrets/../x"), "");
+        assert_eq!(path("a.io/secrets/one"), "/apis/a.io/v1/secrets/one");
+        assert_eq!(path("secrets/../x"), "");
     }
 }

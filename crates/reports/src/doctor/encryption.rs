@@ -1,4 +1,4 @@
-//! Checks that etcd has no Secret in plain text, if the API servers or the inventory encrypt them.
+//! Checks that etcd has nothing in plain text that the API servers or the inventory encrypt.
 
 use super::FindingSeverity::Warning;
 use super::{ClusterCheckup, DoctorFinding, FindingCheck};
@@ -28,7 +28,7 @@ impl ClusterCheckup<'_> {
     }
 }
 
-/// Returns `None` if all Secrets are encrypted, or if none is meant to be. `is_declared` is true if
+/// Returns `None` if all objects are encrypted that are meant to be. `is_declared` is true if
 /// the inventory turns the encryption on.
 fn find_gap(
     hosts: &[String],
@@ -38,18 +38,22 @@ fn find_gap(
     let mut nodes = state.encryption_of(hosts)?;
     nodes.retain(|node| node.has_api_server);
     let is_on = nodes.iter().any(|node| node.encrypts_secrets());
-    if nodes.is_empty() || !is_on && !is_declared {
+    if nodes.is_empty() {
         return Ok(None);
     }
 
     let advice = if nodes.iter().any(|node| node.uses_kms()) {
-        "write all Secrets again: kubectl get secrets -A -o json | kubectl replace -f -".into()
-    } else if is_on {
+        "write them all again, as for Secrets: kubectl get secrets -A -o json | kubectl replace -f -".into()
+    } else if is_on || !is_declared {
         suggest_command("encrypt them all", "kopsrun secrets rotate")
     } else {
         suggest_command("turn the encryption on", "kopsrun apply")
     };
-    let gap = state.encryption_gap(&nodes)?;
+    let gap = if is_on || is_declared {
+        state.encryption_gap(&nodes)?
+    } else {
+        state.describe_plain_values(&nodes)?
+    };
     Ok(gap.map(|gap| {
         FindingCheck::Secrets
             .on_cluster(Warning, gap)
@@ -60,24 +64,26 @@ fn find_gap(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::secrets_status::tests::{INVENTORY, plant_secrets};
-    use kopsrun_facts::encryption::SECRETS_PREFIX;
+    use crate::secrets_status::tests::{INVENTORY, plant_values};
     use kopsrun_state::PlantedState;
     use kopsrun_step_engine::test_cluster::TestCluster;
 
     #[test]
-    fn plain_secrets_are_found_behind_api_servers_that_encrypt() {
+    fn plain_values_are_found_behind_api_servers_that_encrypt() {
         let cluster = TestCluster::with_inventory(INVENTORY);
         let hosts = groups::control_plane_hosts(&cluster.cx.site);
-        let find = |is_plain| {
+        let find = |prefix, resource, is_plain| {
             let mut state = PlantedState::new(&cluster.cx);
-            plant_secrets(&mut state, SECRETS_PREFIX, is_plain);
+            plant_values(&mut state, prefix, resource, is_plain);
             state.result(|state| find_gap(&hosts, false, state))
         };
 
-        assert_eq!(find(false), None);
-        let finding = find(true).expect("a finding");
+        assert_eq!(find("/own/secrets/", "secrets", false), None);
+        let finding = find("/own/secrets/", "secrets", true).expect("a finding");
         assert_eq!(finding.message, "etcd has Secrets in plain text");
         assert!(finding.advice[0].ends_with_command("secrets rotate"));
+
+        let finding = find("/own/", "configmaps", true).expect("a finding");
+        assert_eq!(finding.message, "etcd has configmaps in plain text");
     }
 }

@@ -1,11 +1,12 @@
-//! The step that encrypts the Secrets of a backup set from before the encryption. An API server
+//! The step that encrypts the objects of a backup set from before their encryption. An API server
 //! encrypts only what it writes, so they would stay in plain text.
 
 use crate::restore_etcd::restore_context::{PAUSE, RestoreContext};
 use crate::rotate_secrets::rewrite_objects;
 use kopsrun_backup::key_of_value;
 use kopsrun_cluster::EtcdCluster;
-use kopsrun_facts::encryption::SECRETS_PREFIX;
+use kopsrun_facts::encryption::{SECRETS, SECRETS_FOLDER, describe_resources};
+use kopsrun_facts::registry_prefix::find_resource;
 use kopsrun_journal::MessageLevel;
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::hint::suggest_command;
@@ -20,53 +21,66 @@ const WEBHOOK_LIMIT: Duration = Duration::from_secs(60);
 pub(super) fn step() -> StepDefinition<RestoreContext> {
     StepDefinition::once("encrypt-secrets", run)
         .title("Encrypt the restored Secrets")
-        .sentence("write each Secret that is in plain text again, then compact and defragment etcd, one member at a time")
+        .sentence("write each object again that should be encrypted but is in plain text, then compact and defragment etcd, one member at a time")
 }
 
-/// Encrypts the Secrets. A failure doesn't stop the run, because the cluster serves, and still
+/// Encrypts the objects. A failure doesn't stop the run, because the cluster serves, and still
 /// needs its backup and its missing members.
 async fn run(restore: &RestoreContext) -> Result<String, OperationError> {
-    let why = match Box::pin(encrypt_secrets(restore)).await {
-        Ok(()) => return Ok("no Secret is in plain text".to_owned()),
+    let names = describe_resources(&restore.keys.plain_resources);
+    let why = match Box::pin(encrypt_objects(restore)).await {
+        Ok(()) => return Ok(format!("no {names} are in plain text")),
         Err(why) if restore.cx.wait().is_cancelled() => return Err(why),
         Err(why) => why,
     };
 
     restore.note(MessageLevel::Warning, why.message);
-    let purpose = "etcd and the new backup set may have Secrets in PLAIN TEXT; remove the cause in the warning, then";
+    let purpose = format!(
+        "etcd and the new backup set may have {names} in PLAIN TEXT; remove the cause in the warning, then"
+    );
     let hint = suggest_command(purpose, "kopsrun secrets rotate");
     restore.keys.failure.get_or_init(|| hint);
     Ok("NOT finished: see the warning".to_owned())
 }
 
-async fn list_plain_secrets(etcd: &EtcdCluster) -> Result<Vec<String>, OperationError> {
+/// Returns the etcd keys of the objects that are still in plain text, without their prefix.
+async fn list_plain_objects(
+    restore: &RestoreContext,
+    etcd: &EtcdCluster,
+) -> Result<Vec<String>, OperationError> {
+    let resources = &restore.keys.plain_resources;
+    let registry = restore.keys.registry.clone().unwrap_or_default();
+    let has_only_secrets = resources.iter().all(|name| name == SECRETS);
+    let prefix = registry.to_key(if has_only_secrets { SECRETS_FOLDER } else { "" });
+
     let mut plain = Vec::new();
     let visit = |key: &[u8], value: &[u8]| {
-        if key_of_value(value).is_none() {
-            plain.push(String::from_utf8_lossy(key).into_owned());
+        let path = registry.strip_key(key);
+        if key_of_value(value).is_none() && resources.contains(&find_resource(&path)) {
+            plain.push(path);
         }
     };
-    etcd.scan(SECRETS_PREFIX, visit).await?;
+    etcd.scan(&prefix, visit).await?;
     Ok(plain)
 }
 
-async fn encrypt_secrets(restore: &RestoreContext) -> Result<(), OperationError> {
+async fn encrypt_objects(restore: &RestoreContext) -> Result<(), OperationError> {
     let cx = &restore.cx;
     let etcd = restore.etcd().await?;
     let probe = async || {
-        let failures = rewrite_objects(cx, &list_plain_secrets(&etcd).await?).await?;
-        Ok(match list_plain_secrets(&etcd).await?.len() {
+        let failures = rewrite_objects(cx, &list_plain_objects(restore, &etcd).await?).await?;
+        Ok(match list_plain_objects(restore, &etcd).await?.len() {
             0 => Ok(()),
             count => Err(format!(
                 "{} can't be encrypted: {}",
-                count_of(count, "Secret"),
+                count_of(count, "object"),
                 list_some(failures.first())
             )),
         })
     };
     cx.wait()
         .until(
-            "the Secrets",
+            "the objects in plain text",
             PAUSE * 5,
             WEBHOOK_LIMIT,
             probe,

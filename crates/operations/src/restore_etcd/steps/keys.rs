@@ -3,12 +3,16 @@
 
 use crate::restore_etcd::restore_context::RestoreContext;
 use kopsrun_backup::BackupSet;
-use kopsrun_facts::encryption::{EncryptionFile, EncryptionKey, SECRETS, describe_key};
+use kopsrun_facts::encryption::{
+    EncryptionFile, EncryptionKey, describe_key, describe_resources, list_plain_resources,
+};
+use kopsrun_facts::registry_prefix::RegistryPrefix;
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::{OperatorHint, suggest_command, suggest_options};
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::{OperationError, StepCheck, groups};
+use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 /// The encryption configuration of one node, with the keys that it lacks.
@@ -24,9 +28,11 @@ struct KeyAddition {
 #[derive(Default)]
 pub(in crate::restore_etcd) struct RestoredEncryption {
     additions: Vec<KeyAddition>,
-    /// True if the API servers encrypt Secrets, and the snapshot has some in plain text.
-    pub(in crate::restore_etcd) has_plain_secrets: bool,
-    /// The hint for the last lines, set if those Secrets could not be encrypted.
+    /// The prefix of the API servers, or `None` if no host shows the flags of one.
+    pub(in crate::restore_etcd) registry: Option<RegistryPrefix>,
+    /// The resources that the API servers encrypt, and that the snapshot has in plain text.
+    pub(in crate::restore_etcd) plain_resources: BTreeSet<String>,
+    /// The hint for the last lines, set if those resources could not be encrypted.
     pub(in crate::restore_etcd) failure: OnceLock<OperatorHint>,
 }
 
@@ -57,7 +63,13 @@ pub(in crate::restore_etcd) fn find_additions(
 
     let mut nodes = Vec::new();
     let mut notes = Vec::new();
+    let mut encryption = RestoredEncryption::default();
     for (host, result) in hosts.zip(reads) {
+        if let Ok(node) = &result
+            && !node.api_server.flags.is_empty()
+        {
+            encryption.registry = Some(node.registry());
+        }
         match result {
             Ok(node) if node.file.is_some() => nodes.push(node),
             Ok(_) => {}
@@ -66,13 +78,13 @@ pub(in crate::restore_etcd) fn find_additions(
             )),
         }
     }
-    if nodes.is_empty() {
-        return Ok((RestoredEncryption::default(), notes));
-    }
+    let Some(first) = nodes.first() else {
+        return Ok((encryption, notes));
+    };
 
     let archived_file = state.archived_encryption(set).attempt();
     let Ok(used) = state.snapshot_keys(set).attempt()? else {
-        return Ok((RestoredEncryption::default(), notes));
+        return Ok((encryption, notes));
     };
     let archived_file = archived_file?;
     let has_read_all = notes.is_empty() && archived_file.is_ok();
@@ -104,27 +116,22 @@ pub(in crate::restore_etcd) fn find_additions(
         notes.push(loss);
     }
 
-    // If some Secrets are not encrypted, the API servers also need the `identity` provider.
-    let secrets = set
-        .manifest
-        .snapshot
-        .as_ref()
-        .and_then(|snapshot| snapshot.summary.resources.get(SECRETS));
-    let is_plain = secrets.is_some_and(|count| *count > used.values().sum());
-    if is_plain {
+    let counts = state.snapshot_values(set, &first.registry())?;
+    encryption.plain_resources = list_plain_resources(counts, &nodes);
+    if !encryption.plain_resources.is_empty() {
+        // Without this provider, the API servers can't read plain text.
         needed.push(EncryptionKey::identity());
-    }
-    let has_plain_secrets = is_plain && nodes.iter().any(|node| node.encrypts_secrets());
-    if has_plain_secrets {
-        notes.push("the set has Secrets in plain text, so they are encrypted again; etcd is then compacted and defragmented".to_owned());
+        notes.push(format!(
+            "the set has {} in plain text, so they are encrypted again; etcd is then compacted and defragmented",
+            describe_resources(&encryption.plain_resources)
+        ));
     }
 
-    let mut additions = Vec::new();
     for node in nodes {
         let Some(file) = &node.file else { continue };
         let content = file.content.with_readers(needed.iter());
         if content != file.content && !content.has_kms() {
-            additions.push(KeyAddition {
+            encryption.additions.push(KeyAddition {
                 host: node.host.clone(),
                 path: file.path.clone(),
                 rights: file.found.rights(),
@@ -132,14 +139,9 @@ pub(in crate::restore_etcd) fn find_additions(
             });
         }
     }
-    if !additions.is_empty() {
+    if encryption.lacks_keys() {
         notes.push("the API servers get the older encryption keys of this set; to remove them afterwards: kopsrun secrets rotate".to_owned());
     }
-    let encryption = RestoredEncryption {
-        additions,
-        has_plain_secrets,
-        failure: OnceLock::new(),
-    };
     Ok((encryption, notes))
 }
 
@@ -179,4 +181,88 @@ async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
         remote.write(&addition.path, &content, rights).await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kopsrun_backup::find_certificates::HostFile;
+    use kopsrun_backup::{ComponentConfig, PlainFile, ProviderKey};
+    use kopsrun_facts::encryption::{InstalledKeys, NodeEncryption, ValueCount};
+    use kopsrun_facts::test_objects::make_backup_set;
+    use kopsrun_safe_types::secret::Secret;
+    use kopsrun_state::PlantedState;
+    use kopsrun_step_engine::test_cluster::TestCluster;
+    use std::collections::BTreeMap;
+    use std::sync::Arc;
+
+    /// Returns a node that encrypts Secrets and ConfigMaps under `/own`, and reads no plain text.
+    fn make_node() -> NodeEncryption {
+        let mut content = EncryptionFile::for_secrets(vec![EncryptionKey::generate(1)]);
+        content.0[0].resources.push("configmaps".to_owned());
+        let found = HostFile {
+            mode: 0o600,
+            owner: "root".to_owned(),
+            group: "root".to_owned(),
+            bytes: Secret::new(Vec::new()),
+        };
+        NodeEncryption {
+            host: "node1".to_owned(),
+            has_api_server: true,
+            api_server: ComponentConfig {
+                flags: vec![("etcd-prefix".to_owned(), "/own".to_owned())],
+                ..ComponentConfig::default()
+            },
+            file: Some(InstalledKeys {
+                path: "/keys".to_owned(),
+                found,
+                content,
+            }),
+            retired: None,
+            is_loaded: true,
+        }
+    }
+
+    #[test]
+    fn each_listed_resource_is_encrypted_under_any_prefix() {
+        let cluster = TestCluster::with_inventory("[kube_control_plane]\nnode1\n");
+        let site = &cluster.cx.site;
+        let set = make_backup_set(&[], &[]);
+        let (file, _) = PlainFile::create(&site.backups).expect("a file");
+        let counts = ["configmaps", "pods", "secrets"].map(|resource| ValueCount {
+            resource: resource.to_owned(),
+            key: None,
+            values: 1,
+        });
+
+        let mut state = PlantedState::new(&cluster.cx);
+        state.plant(&["hosts", "node1", "encryption"], make_node());
+        state.plant(
+            &["archived_encryption", "cluster-1"],
+            None::<EncryptionFile>,
+        );
+        state.plant(&["verified_snapshot", "cluster-1"], Arc::new(file));
+        state.plant(
+            &["snapshot_keys", "cluster-1"],
+            BTreeMap::<ProviderKey, u64>::new(),
+        );
+        state.plant(
+            &["snapshot_values", "cluster-1", "/own/"],
+            Vec::from(counts),
+        );
+
+        let hosts = ["node1".to_owned()];
+        let (found, notes) = state.result(|state| find_additions(site, &set, &hosts, false, state));
+        assert!(
+            notes[0].contains("configmaps, Secrets in plain text"),
+            "{notes:?}"
+        );
+        assert!(
+            found.additions[0]
+                .content
+                .keys()
+                .any(EncryptionKey::is_identity)
+        );
+        assert_eq!(found.registry.expect("a prefix").to_key(""), "/own/");
+    }
 }

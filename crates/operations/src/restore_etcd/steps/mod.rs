@@ -64,7 +64,7 @@ pub(super) fn steps(restore: &Arc<RestoreContext>) -> Vec<SharedStep> {
         all.extend(data);
     }
     all.extend(etcd);
-    if restore.set.manifest.has_kubernetes() {
+    if restore.may_have_tokens() {
         all.push(tokens::step());
     }
 
@@ -80,7 +80,7 @@ pub(super) fn steps(restore: &Arc<RestoreContext>) -> Vec<SharedStep> {
         all.push(reinstall::step().bind_context(&install));
     }
     // Admission webhooks need their pods, and the new backup set must have no plain text.
-    let encrypt = restore.keys.has_plain_secrets.then(encrypt::step);
+    let encrypt = (!restore.keys.plain_resources.is_empty()).then(encrypt::step);
     let last = cluster.into_iter().chain(encrypt);
     let last = last.chain([backup::step(), health::step()]);
     all.extend(last.map(|step| step.bind_context(restore)));
