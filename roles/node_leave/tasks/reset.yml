@@ -6,9 +6,11 @@
   failed_when: false
 
 # This also stops the containers. Firewall and network plugin rules remain until the next reboot.
+# The skipped phase would empty etcd's data directory, also of data that a restore has moved aside there.
+# kopsrun itself removes the member, and deletes only that member's data.
 - name: Run kubeadm reset
   command:
-    argv: ["{{ node_kubeadm.stdout }}", reset, --force]
+    argv: ["{{ node_kubeadm.stdout }}", reset, --force, --skip-phases=remove-etcd-member]
   when: node_kubeadm.rc == 0
 
 - name: Remove the record of active services

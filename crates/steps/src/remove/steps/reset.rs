@@ -13,7 +13,7 @@ use serde_json::json;
 
 pub fn step(node: &str) -> StepDefinition<RemoveContext> {
     let sentence = format!(
-        "on {node}: run kubeadm reset if kubeadm is installed, and delete the kubelet's kubeconfig"
+        "on {node}: run kubeadm reset if kubeadm is installed, without its phase for etcd, and delete the kubelet's kubeconfig"
     );
     StepDefinition::new("reset", check, run)
         .title(format!("Reset Kubernetes on {node}"))
@@ -62,4 +62,22 @@ async fn run(removal: &RemoveContext) -> Result<(), OperationError> {
     }
 
     removal.run_playbook_tag("reset").await
+}
+
+#[cfg(test)]
+mod tests {
+    /// kubeadm's phase `remove-etcd-member` empties /var/lib/etcd even on a node without a manifest
+    /// of etcd (`cmd/kubeadm/app/cmd/phases/reset/removeetcdmember.go` in Kubernetes).
+    #[test]
+    fn kubeadm_keeps_out_of_the_data_directory_of_etcd() {
+        let tasks = include_str!("../../../../../roles/node_leave/tasks/reset.yml");
+        let mut commands = tasks.lines().filter(|line| line.contains("argv:"));
+        let reset = commands
+            .find(|line| line.contains(" reset,"))
+            .expect("a reset");
+        assert!(
+            reset.contains("--skip-phases=remove-etcd-member"),
+            "{reset}"
+        );
+    }
 }
