@@ -231,6 +231,7 @@ impl RebuildConfiguration {
 
         protect_from_overrides(&mut spec.cluster_overrides, &cluster);
         let kubelet = old.kubelet.clone().map(|mut kubelet| {
+            remove_key(&mut kubelet, "providerID");
             // kubeadm sets it again on machines that have systemd-resolved.
             if kubelet["resolvConf"] == "/run/systemd/resolve/resolv.conf" {
                 remove_key(&mut kubelet, "resolvConf");

@@ -48,7 +48,9 @@ pub(crate) fn recorded_cluster() -> RecordedCluster {
             "apiServer": { "certSANs": ["10.0.0.1", "10.0.0.10", "api.example.org"] },
             "etcd": { "local": { "dataDir": "/data/etcd", "extraArgs": [{ "name": "listen-metrics-urls", "value": "http://[fd00::1]:2381" }, { "name": "data-dir", "value": "/data/etcd/own" }] } },
         }),
-        kubelet: Some(json!({ "resolvConf": "/run/systemd/resolve/resolv.conf", "maxPods": 200 })),
+        kubelet: Some(
+            json!({ "resolvConf": "/run/systemd/resolve/resolv.conf", "maxPods": 200, "providerID": "aws:///i-lost" }),
+        ),
         proxy: None,
         api_server: StaticPod(api_server),
         manager: StaticPod(Json::Null),

@@ -8,6 +8,7 @@ mod configuration;
 mod differences;
 pub(crate) mod external_etcd;
 mod kept_workers;
+mod kubelet_flags;
 mod leftovers;
 mod manifest_edits;
 mod newer_versions;
@@ -39,6 +40,7 @@ use kopsrun_steps::create::{self, ClusterPresence, ClusterSeed};
 use kopsrun_steps::readiness::ReadyTimeout;
 use kopsrun_steps::restored_tokens;
 use kopsrun_steps::set_changes::{LatestEtcdData, compare_set};
+use kubelet_flags::RecordedKubelets;
 use newer_versions::compare_versions;
 use serde::{Deserialize, Serialize};
 use set_contents::SetContents;
@@ -127,11 +129,14 @@ impl Operation for RebuildOptions {
             .finish()?;
 
         let files = seed_files::select_files(&contents);
+        let flags =
+            RecordedKubelets::from_set(&contents).adopt_flags(&spec, &kept.list_hosts(), state)?;
         let notes = [
             compare_with_set(&cx.site, &contents, &spec, state)?,
             versions?,
             kept.list_notes(&spec.endpoint, keeps_etcd, state)?,
             configuration.notes,
+            flags.notes,
             contents.notes.clone(),
             seed_files::describe_outside(&files),
         ];
@@ -141,6 +146,7 @@ impl Operation for RebuildOptions {
             init_machine: init.machine_id().to_owned(),
             init_host,
             kept,
+            kubelet_flags: flags.by_host,
             ready_workers: OnceLock::new(),
             spec,
             contents,
@@ -154,6 +160,7 @@ impl Operation for RebuildOptions {
             cluster_configuration: Some(configuration.cluster),
             kubelet_configuration: configuration.kubelet,
             proxy_configuration: rebuild_context.contents.cluster.proxy.clone(),
+            kubelet_flags: rebuild_context.kubelet_flags.clone(),
             files,
             kept_workers: rebuild_context.kept.list_hosts(),
             keeps_etcd,

@@ -413,6 +413,7 @@ mod tests {
             documents: [None, None, None],
             software: BTreeMap::new(),
             images: BTreeMap::new(),
+            kubelets: BTreeMap::new(),
             damaged_archives: Vec::new(),
         };
         let contents = SetContents {

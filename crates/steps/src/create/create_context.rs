@@ -51,6 +51,7 @@ impl PlannedNode {
         site: &ClusterSite,
         spec: &ClusterSpec,
         host: &str,
+        seed: &ClusterSeed,
         state: &ClusterState,
     ) -> PlanResult<Self> {
         let address = node::address(site, host).ok_or_else(|| {
@@ -89,6 +90,7 @@ impl PlannedNode {
                 taints: marks.taints.clone(),
                 ignored_errors: ignored.unwrap_or_default(),
                 has_patches: !files.patches.is_empty(),
+                kubelet_flags: seed.kubelet_flags.get(host).cloned().unwrap_or_default(),
             },
             marks,
             files,
@@ -114,11 +116,11 @@ impl CreateContext {
 
         let mut hosts = spec.hosts();
         hosts.sort_by_key(|host| host != init_host);
-        let nodes = hosts
-            .iter()
-            .map(|host| PlannedNode::new(&cx.site, spec, host, state));
         let origin = seed.as_ref().map(|seed| seed.origin.clone());
         let seed = seed.unwrap_or_default();
+        let nodes = hosts
+            .iter()
+            .map(|host| PlannedNode::new(&cx.site, spec, host, &seed, state));
         Ok(Self {
             nodes: collect_all(nodes)?,
             cx: cx.clone(),
@@ -334,8 +336,9 @@ mod tests {
         let cluster = TestCluster::with_inventory(&inventory);
         let site = &cluster.cx.site;
         let spec = ClusterSpec::read(site).expect("a spec");
-        PlantedState::new(&cluster.cx)
-            .refusal(|state| PlannedNode::new(site, &spec, "node1", state).map(drop))
+        PlantedState::new(&cluster.cx).refusal(|state| {
+            PlannedNode::new(site, &spec, "node1", &ClusterSeed::default(), state).map(drop)
+        })
     }
 
     #[test]

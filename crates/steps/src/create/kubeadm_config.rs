@@ -34,6 +34,7 @@ pub(super) struct NodeRegistration {
     pub(super) taints: Vec<NodeTaint>,
     pub(super) ignored_errors: Vec<String>,
     pub(super) has_patches: bool,
+    pub(super) kubelet_flags: Vec<(String, String)>,
 }
 
 impl KubeadmDocuments {
@@ -138,11 +139,15 @@ impl NodeRegistration {
         if !self.is_control_plane && !ignored.iter().any(|name| name == "all") {
             ignored.push("DirAvailable--etc-kubernetes-manifests".to_owned());
         }
+
+        let mut flags = vec![json!({ "name": "node-ip", "value": self.address })];
+        let more = self.kubelet_flags.iter();
+        flags.extend(more.map(|(name, value)| json!({ "name": name, "value": value })));
         json!({
             "name": self.name,
             "criSocket": "unix:///run/containerd/containerd.sock",
             "taints": taints.collect::<Vec<_>>(),
-            "kubeletExtraArgs": [{ "name": "node-ip", "value": self.address }],
+            "kubeletExtraArgs": flags,
             "ignorePreflightErrors": ignored,
             "imagePullSerial": false,
         })
@@ -215,5 +220,15 @@ mod tests {
             json!({ "serviceSubnet": "10.233.0.0/18" })
         );
         assert_eq!(documents.kubelet["kind"], "KubeletConfiguration");
+    }
+
+    #[test]
+    fn a_node_registers_with_its_own_kubelet_flags() {
+        let node = NodeRegistration {
+            kubelet_flags: vec![("max-pods".to_owned(), "50".to_owned())],
+            ..NodeRegistration::default()
+        };
+        let flags = &node.to_json()["kubeletExtraArgs"];
+        assert_eq!(flags[1], json!({ "name": "max-pods", "value": "50" }));
     }
 }

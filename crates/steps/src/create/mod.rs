@@ -64,6 +64,8 @@ pub struct ClusterSeed {
     pub cluster_configuration: Option<Json>,
     pub kubelet_configuration: Option<Json>,
     pub proxy_configuration: Option<Json>,
+    /// More flags for the kubelet of each host: names without dashes, and values.
+    pub kubelet_flags: std::collections::BTreeMap<String, Vec<(String, String)>>,
     pub files: Vec<SeedFile>,
     /// The workers that belong to the cluster already. The creation neither asks nor changes them.
     pub kept_workers: Vec<String>,

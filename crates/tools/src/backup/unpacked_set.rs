@@ -2,12 +2,13 @@
 
 use super::record::{self, CONFIG_MAPS, ClusterSoftware, InstalledSoftware};
 use super::snapshot;
-use kopsrun_backup::manifest::{EntryKind, NodeArchive, SnapshotManifest};
+use kopsrun_backup::manifest::{EntryKind, SnapshotManifest};
 use kopsrun_backup::snapshot::objects::{self, ObjectLookup};
 use kopsrun_backup::{
     ApiServerFile, ApiServerFiles, BackupSet, ComponentConfig, DecryptionKeys, PlainFile, archive,
 };
 use kopsrun_cluster::etcd::kube_object;
+use kopsrun_cluster::machine::layout::KUBEADM_FLAGS;
 use kopsrun_facts::settings;
 use kopsrun_safe_types::secret::Secret;
 use kopsrun_step_engine::OperationError;
@@ -15,6 +16,16 @@ use kopsrun_step_engine::hint::suggest_command;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::path::Path;
+
+/// The kubelet's unit as kubeadm's packages configure it. A set has only the operator's drop-ins.
+const KUBELET_UNIT_TEXT: &str =
+    "ExecStart=/usr/bin/kubelet $KUBELET_KUBEADM_ARGS $KUBELET_EXTRA_ARGS\n";
+const KUBELET_DROP_INS: &str = "/etc/systemd/system/kubelet.service.d/";
+const KUBELET_VARIABLE_FILES: [&str; 3] = [
+    KUBEADM_FLAGS,
+    "/etc/default/kubelet",
+    "/etc/sysconfig/kubelet",
+];
 
 /// A file of a node's archive.
 pub struct ArchivedFile {
@@ -36,7 +47,9 @@ pub struct UnpackedSet {
     /// The software of the old machines, by host. Empty, like `images`, if the set records none.
     pub software: BTreeMap<String, InstalledSoftware>,
     pub images: BTreeMap<String, String>,
-    /// A message for each archive whose record of the software can't be read.
+    /// The commands of the old kubelets, by host. A host is missing if its command is unknown.
+    pub kubelets: BTreeMap<String, ComponentConfig>,
+    /// A message for each archive of a node that can't be read.
     pub damaged_archives: Vec<String>,
 }
 
@@ -88,16 +101,48 @@ impl UnpackedSet {
         let [configuration, kubelet, proxy] =
             CONFIG_MAPS.map(|(name, key)| read_document(&recorded, snapshot.path(), name, key));
 
-        let mut damaged_archives = Vec::new();
-        Ok(Self {
+        let mut unpacked = Self {
             documents: [configuration?, kubelet?, proxy?],
-            software: read_software(set, keys, &mut damaged_archives),
+            software: BTreeMap::new(),
+            kubelets: BTreeMap::new(),
             images: recorded.images,
             command: api_server.command,
             snapshot,
             files,
-            damaged_archives,
-        })
+            damaged_archives: Vec::new(),
+        };
+        unpacked.read_nodes(set, keys);
+        Ok(unpacked)
+    }
+
+    /// Reads the recorded software and the kubelet's command of each node. A damaged archive is only
+    /// noted, because a cluster can be made without them.
+    fn read_nodes(&mut self, set: &BackupSet, keys: &DecryptionKeys) {
+        let is_wanted = |path: &str| {
+            path == record::NODE_FILE
+                || KUBELET_VARIABLE_FILES.contains(&path)
+                || is_kubelet_drop_in(path)
+        };
+        for archive in &set.manifest.nodes {
+            if !archive.files.iter().any(|file| is_wanted(&file.path)) {
+                continue;
+            }
+            let host = &archive.node;
+            let files = match read_files(set, host, keys, &is_wanted) {
+                Ok(files) => files,
+                Err(why) => {
+                    self.damaged_archives.push(why.message);
+                    continue;
+                }
+            };
+
+            if files.contains_key(record::NODE_FILE) {
+                self.software
+                    .insert(host.clone(), parse_record(&files, record::NODE_FILE));
+            }
+            self.kubelets
+                .extend(read_kubelet(&files).map(|command| (host.clone(), command)));
+        }
     }
 }
 
@@ -127,24 +172,24 @@ fn parse_record<T: serde::de::DeserializeOwned + Default>(files: &ArchivedFiles,
     parsed.unwrap_or_default()
 }
 
-/// Reads the recorded software of each node. A damaged archive is only added to `damaged`, because the result
-/// is needed for nothing but the comparison with the new machines.
-fn read_software(
-    set: &BackupSet,
-    keys: &DecryptionKeys,
-    damaged: &mut Vec<String>,
-) -> BTreeMap<String, InstalledSoftware> {
-    let mut software = BTreeMap::new();
-    let archives = set.manifest.nodes.iter();
-    for NodeArchive { node, .. } in archives.filter(|node| node.file(record::NODE_FILE).is_some()) {
-        match read_files(set, node, keys, &|path| path == record::NODE_FILE) {
-            Ok(files) => {
-                software.insert(node.clone(), parse_record(&files, record::NODE_FILE));
-            }
-            Err(why) => damaged.push(why.message),
-        }
-    }
-    software
+fn is_kubelet_drop_in(path: &str) -> bool {
+    path.starts_with(KUBELET_DROP_INS) && path.strip_suffix(".conf").is_some()
+}
+
+/// Returns the command of a node's kubelet, or `None` if the files are not those of a kubeadm node.
+fn read_kubelet(files: &ArchivedFiles) -> Option<ComponentConfig> {
+    files.get(KUBEADM_FLAGS)?;
+    let read =
+        |path: &str| Some(String::from_utf8_lossy(files.get(path)?.content.expose()).into_owned());
+
+    let drop_ins = files.keys().filter(|path| is_kubelet_drop_in(path));
+    let drop_ins: Vec<_> = drop_ins.filter_map(|path| read(path)).collect();
+    let unit = KUBELET_UNIT_TEXT.to_owned() + &drop_ins.join("\n");
+    let variables: Vec<_> = KUBELET_VARIABLE_FILES
+        .into_iter()
+        .filter_map(read)
+        .collect();
+    ComponentConfig::from_unit(&unit, &variables, "kubelet")
 }
 
 /// Reads the document under `key` of the ConfigMap `name` in kube-system, from `recorded` or else
@@ -176,4 +221,45 @@ pub fn parse_mapping(text: &[u8], what: &str) -> Result<Json, OperationError> {
         OperationError::new(format!("{what} in the backup set is not a YAML mapping"))
             .hint(suggest_command("choose another set", "kopsrun backup list"))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kubelet_has_the_flags_of_kubeadm_and_of_the_operator() {
+        let list_flags = |path: &str, text: &str| {
+            let files = [
+                (KUBEADM_FLAGS, "KUBELET_KUBEADM_ARGS=\"--v=2\"\n"),
+                (path, text),
+            ];
+            let files = files.map(|(path, text)| {
+                let content = Secret::new(text.as_bytes().to_vec());
+                (
+                    path.to_owned(),
+                    ArchivedFile {
+                        content,
+                        mode: 0o600,
+                    },
+                )
+            });
+            let flags = read_kubelet(&files.into())
+                .expect("a kubelet")
+                .flags
+                .into_iter();
+            flags
+                .map(|(name, value)| format!("{name}={value}"))
+                .collect::<Vec<_>>()
+        };
+
+        let variable = "KUBELET_EXTRA_ARGS=--max-pods=50";
+        assert_eq!(
+            list_flags("/etc/default/kubelet", variable),
+            ["v=2", "max-pods=50"]
+        );
+        let drop_in = format!("{KUBELET_DROP_INS}20-own.conf");
+        let text = format!("[Service]\nEnvironment={variable}");
+        assert_eq!(list_flags(&drop_in, &text), ["v=2", "max-pods=50"]);
+    }
 }

@@ -14,6 +14,7 @@ mod workers;
 mod workloads;
 
 use super::kept_workers::KeptWorkers;
+use super::kubelet_flags::KubeletFlag;
 use super::set_contents::SetContents;
 use constcat::concat;
 use indexmap::IndexMap;
@@ -29,7 +30,7 @@ use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::{OperationError, PlanPart, RunContext, pause};
 use kopsrun_steps::restored_pods::PodComparison;
 use serde_json::{Value as Json, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -45,6 +46,8 @@ pub(crate) struct RebuildContext {
     /// The machine ID of `init_host`.
     pub(super) init_machine: String,
     pub(super) kept: KeptWorkers,
+    /// The kubelet flags from the set, by the host of each new machine.
+    pub(super) kubelet_flags: BTreeMap<String, Vec<KubeletFlag>>,
     /// The kept workers that were seen Ready, for the final report.
     pub(super) ready_workers: OnceLock<Vec<String>>,
     pub(super) workload_timeout: Duration,

@@ -5,8 +5,9 @@
 //! holds it in between, so that an interrupted run loses no label, taint or pod CIDR.
 
 use super::RebuildContext;
-use kopsrun_cluster::kube::{ConfigMap, KubeClient};
-use kopsrun_facts::settings::merge_over;
+use jiff::Timestamp;
+use kopsrun_cluster::kube::{ConfigMap, KubeClient, Node};
+use kopsrun_facts::settings::{items, merge_over};
 use kopsrun_step_engine::OperationError;
 use kopsrun_tools::backup::unpacked_set::parse_mapping;
 use serde_json::{Value as Json, json};
@@ -16,9 +17,27 @@ const NAMESPACE: &str = "kube-system";
 const SAVED_NODE: &str = "kopsrun-rebuild-node";
 const KEY: &str = "node";
 const NODES: &str = "/api/v1/nodes";
+/// A cloud controller gives an ID only to a node with this taint. A kubelet adds it only to a Node
+/// that it creates itself.
+const UNINITIALIZED_TAINT: &str = "node.cloudprovider.kubernetes.io/uninitialized";
+
+/// Returns true if the Node was created on data that is restored from a set of this time. Its
+/// provider ID is then that of a new machine.
+pub(super) fn is_created_since(node: &Node, taken: Timestamp) -> bool {
+    let created = node.metadata.creation_timestamp.as_ref();
+    created.is_some_and(|created| created.0 > taken)
+}
+
+/// Returns true if the new kubelet of the node has `--cloud-provider=external`.
+pub(super) fn has_cloud_controller(rebuild_context: &RebuildContext, name: &str) -> bool {
+    let hosts = rebuild_context.kubelet_flags.iter();
+    let own = hosts.filter(|(host, _)| host.eq_ignore_ascii_case(name));
+    own.flat_map(|(_, flags)| flags)
+        .any(|flag| flag.0 == "cloud-provider" && flag.1 == "external")
+}
 
 /// Returns the Node to create in place of `old`.
-fn build_successor(old: &Json) -> Json {
+fn build_successor(old: &Json, has_cloud_controller: bool) -> Json {
     let mut new = json!({
         "apiVersion": "v1",
         "kind": "Node",
@@ -34,6 +53,13 @@ fn build_successor(old: &Json) -> Json {
     if let Some(spec) = new["spec"].as_object_mut() {
         spec.remove("providerID");
     }
+
+    if has_cloud_controller {
+        let mut taints: Vec<Json> = items(&old["spec"]["taints"]).cloned().collect();
+        taints.retain(|taint| taint["key"] != UNINITIALIZED_TAINT);
+        taints.push(json!({ "key": UNINITIALIZED_TAINT, "value": "true", "effect": "NoSchedule" }));
+        new["spec"]["taints"] = taints.into();
+    }
     new
 }
 
@@ -43,10 +69,13 @@ pub(super) async fn remove_provider_id(
     kube: &KubeClient,
     old: &Json,
 ) -> Result<(), OperationError> {
+    let name = super::text(&old["metadata"]["name"]);
+    let successor = build_successor(old, has_cloud_controller(rebuild_context, name));
+
     let mut map = ConfigMap::default();
     map.metadata.namespace = Some(NAMESPACE.to_owned());
     map.metadata.name = Some(SAVED_NODE.to_owned());
-    map.data = Some([(KEY.to_owned(), build_successor(old).to_string())].into());
+    map.data = Some([(KEY.to_owned(), successor.to_string())].into());
     kube.create_config_map(&map).await?;
     create_saved_node(rebuild_context, kube).await
 }
@@ -94,14 +123,28 @@ mod tests {
 
     #[test]
     fn a_node_loses_only_the_identity_of_its_machine() {
-        let new = build_successor(&json!({
+        let old = json!({
             "metadata": { "name": "w1", "uid": "1", "resourceVersion": "7", "labels": { "rack": "a" } },
             "spec": { "providerID": "aws:///i-lost", "podCIDR": "10.5.1.0/24", "unschedulable": true },
-        }));
+        });
+        let new = build_successor(&old, false);
 
         let metadata = json!({ "name": "w1", "labels": { "rack": "a" } });
         assert_eq!(new["metadata"], metadata);
         let spec = json!({ "podCIDR": "10.5.1.0/24", "unschedulable": true });
         assert_eq!(new["spec"], spec);
+
+        let taints = build_successor(&old, true)["spec"]["taints"].take();
+        assert_eq!(taints[0]["key"], UNINITIALIZED_TAINT);
+    }
+
+    #[test]
+    fn a_node_that_a_new_machine_has_registered_keeps_its_id() {
+        let node = json!({ "metadata": { "creationTimestamp": "2026-12-02T00:00:00Z" } });
+        let node: Node = serde_json::from_value(node).expect("a node");
+        let is_new = |taken: &str| is_created_since(&node, taken.parse().expect("a time"));
+
+        assert!(is_new("2026-12-01T00:00:00Z"));
+        assert!(!is_new("2026-12-03T00:00:00Z"));
     }
 }

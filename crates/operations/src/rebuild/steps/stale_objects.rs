@@ -190,13 +190,7 @@ async fn reset_nodes(
             continue;
         };
 
-        if let Some(id) = kube::provider_id(&node).use_for_this_node_only() {
-            provider_ids::remove_provider_id(rebuild_context, kube, &json!(node)).await?;
-            let text = format!(
-                "{name} no longer has the provider ID {id} of the lost machine; if the cloud needs one, set spec.providerID of the node"
-            );
-            rebuild_context.cx.warn(None, text);
-        }
+        forget_provider_id(rebuild_context, kube, &node).await?;
 
         let path = format!("/api/v1/nodes/{name}");
         let untaint = |node: &mut Json| {
@@ -216,6 +210,33 @@ async fn reset_nodes(
         warn_of_cordon(rebuild_context, &node);
     }
     Ok(staying)
+}
+
+/// Takes the provider ID of a lost machine from its node.
+async fn forget_provider_id(
+    rebuild_context: &RebuildContext,
+    kube: &KubeClient,
+    node: &Node,
+) -> Result<(), OperationError> {
+    let Some(id) = kube::provider_id(node).use_for_this_node_only() else {
+        return Ok(());
+    };
+    // An external etcd may have nodes that lost machines have registered after the set.
+    let taken = rebuild_context.contents.set.manifest.taken;
+    if !rebuild_context.keeps_etcd() && provider_ids::is_created_since(node, taken) {
+        return Ok(());
+    }
+    provider_ids::remove_provider_id(rebuild_context, kube, &json!(node)).await?;
+
+    let name = node::name(node);
+    let next = if provider_ids::has_cloud_controller(rebuild_context, name) {
+        "it takes no new pods until the cloud controller has given it a new one"
+    } else {
+        "if the cloud needs one, set spec.providerID of the node"
+    };
+    let text = format!("{name} no longer has the provider ID {id} of the lost machine; {next}");
+    rebuild_context.cx.warn(None, text);
+    Ok(())
 }
 
 fn warn_of_cordon(rebuild_context: &RebuildContext, node: &Node) {

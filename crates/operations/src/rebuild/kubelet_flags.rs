@@ -1,0 +1,221 @@
+//! Selects the kubelet flags of the old nodes that the new machines get: those of the operator, but
+//! none that belongs to a lost machine.
+
+use super::configuration::{is_in, names_any};
+use super::set_contents::SetContents;
+use kopsrun_backup::ComponentConfig;
+use kopsrun_backup::manifest::SetManifest;
+use kopsrun_facts::configuration::group_by_text;
+use kopsrun_facts::spec::ClusterSpec;
+use kopsrun_state::{ClusterHost, ClusterState, PlanResult, collect_all};
+use kopsrun_step_engine::wording::list_some;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The flags that identify a machine, or that kubeadm and kopsrun set for the new one.
+const MACHINE_FLAGS: &str = "bootstrap-kubeconfig cgroup-driver config container-runtime-endpoint hostname-override \
+    image-service-endpoint kubeconfig node-ip pod-infra-container-image provider-id register-with-taints";
+
+/// A name without dashes, and a value.
+pub(super) type KubeletFlag = (String, String);
+
+/// The kubelets of the old cluster.
+pub(super) struct RecordedKubelets<'a> {
+    set: &'a SetManifest,
+    /// The commands, by host.
+    commands: &'a BTreeMap<String, ComponentConfig>,
+    /// The addresses of the old control-plane nodes.
+    addresses: &'a BTreeSet<String>,
+}
+
+/// The kubelet flags of the new machines.
+#[derive(Default)]
+pub(super) struct AdoptedKubeletFlags {
+    pub(super) by_host: BTreeMap<String, Vec<KubeletFlag>>,
+    /// Notes for the plan. They show no value, because one may be secret.
+    pub(super) notes: Vec<String>,
+}
+
+impl<'a> RecordedKubelets<'a> {
+    pub(super) fn from_set(contents: &'a SetContents) -> Self {
+        Self {
+            set: &contents.set.manifest,
+            commands: &contents.unpacked.kubelets,
+            addresses: &contents.cluster.addresses,
+        }
+    }
+
+    /// Returns the flags for the hosts of the `spec`, except for the `kept` workers.
+    pub(super) fn adopt_flags(
+        &self,
+        spec: &ClusterSpec,
+        kept: &[String],
+        state: &ClusterState,
+    ) -> PlanResult<AdoptedKubeletFlags> {
+        let mut hosts = spec.hosts();
+        hosts.retain(|host| !kept.contains(host));
+        let sorted = collect_all(hosts.iter().map(|host| {
+            let flags = self.list_candidates(spec, host).into_iter();
+            collect_all(flags.map(|flag| Ok((self.fits_machine(&flag, state.host(host))?, flag))))
+        }))?;
+
+        let mut adopted = AdoptedKubeletFlags::default();
+        let mut notes = Vec::new();
+        for (host, flags) in hosts.iter().zip(sorted) {
+            if !self.commands.contains_key(host) && self.set.list_hosts().any(|old| old == host) {
+                notes.push((
+                    host.as_str(),
+                    "the set lacks the node's own kubelet flags".to_owned(),
+                ));
+            }
+            for (is_usable, text) in [
+                (true, "the kubelet gets these flags from the set"),
+                (
+                    false,
+                    "these kubelet flags are left out, because they have an old address, a missing path or a special character",
+                ),
+            ] {
+                let flags = flags.iter().filter(|(fits, _)| *fits == is_usable);
+                let names =
+                    list_some(flags.map(|(_, (name, _))| format!("--{}", name.escape_debug())));
+                if !names.is_empty() {
+                    notes.push((host.as_str(), format!("{text}: {names}")));
+                }
+            }
+
+            let usable = flags
+                .into_iter()
+                .filter_map(|(fits, flag)| fits.then_some(flag));
+            adopted.by_host.insert(host.clone(), usable.collect());
+        }
+        adopted.notes = group_by_text(notes);
+        Ok(adopted)
+    }
+
+    /// Returns the operator's flags of the old node with this name. A host without one gets the flags
+    /// that all old nodes had. So does a worker that becomes a control-plane node: a worker must not
+    /// choose what runs beside the CA keys.
+    fn list_candidates(&self, spec: &ClusterSpec, host: &str) -> Vec<KubeletFlag> {
+        let archives = self.set.control_planes(&spec.control_plane_hosts);
+        let is_promoted =
+            spec.is_control_plane(host) && archives.iter().all(|old| old.node != host);
+        if let Some(command) = self.commands.get(host)
+            && !is_promoted
+        {
+            return list_own_flags(command);
+        }
+
+        let mut commands = archives
+            .iter()
+            .filter_map(|old| self.commands.get(&old.node));
+        let mut shared = commands.next().map(list_own_flags).unwrap_or_default();
+        shared.retain(|flag| {
+            self.commands
+                .values()
+                .all(|other| other.flags.contains(flag))
+        });
+        shared
+    }
+
+    /// Returns false if the kubelet of the new machine could not start with the flag.
+    fn fits_machine(&self, flag: &KubeletFlag, host: ClusterHost<'_>) -> PlanResult<bool> {
+        let (name, value) = flag;
+        // kubeadm writes all flags into one variable, which systemd splits again.
+        let is_plain = |c: char| c.is_ascii_graphic() && !"\"'\\$`".contains(c);
+        if !name.chars().chain(value.chars()).all(is_plain) || names_any(value, self.addresses) {
+            return Ok(false);
+        }
+
+        let own_addresses = self
+            .commands
+            .values()
+            .filter_map(|command| command.flag("node-ip"));
+        if own_addresses
+            .flat_map(|list| list.split(','))
+            .any(|address| address == value)
+        {
+            return Ok(false);
+        }
+        Ok(!value.starts_with('/') || name.contains("cgroup") || host.has_path(value)?)
+    }
+}
+
+/// Returns the flags that an operator has given the kubelet.
+fn list_own_flags(command: &ComponentConfig) -> Vec<KubeletFlag> {
+    // kubeadm may sort a repeated flag. The last value counts, but the kubelet merges maps.
+    let is_in_effect = |flag: &&KubeletFlag| {
+        flag.1.contains(['=', '<']) || command.flag(&flag.0) == Some(flag.1.as_str())
+    };
+    let own = command
+        .flags
+        .iter()
+        .filter(|flag| !is_in(MACHINE_FLAGS, &flag.0));
+    own.filter(is_in_effect).cloned().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kopsrun_facts::test_objects::make_backup_set;
+    use kopsrun_state::PlantedState;
+    use kopsrun_step_engine::test_cluster::TestCluster;
+
+    const INVENTORY: &str = "[kube_control_plane]\ncp1\ncp2\nw2\n[kube_node]\nw1\nw3\n";
+
+    #[test]
+    fn the_flags_of_the_operator_come_back_without_those_of_the_machine() {
+        let command = |flags: &str| {
+            let unit = format!("ExecStart=kubelet --cloud-provider=external {flags}");
+            ComponentConfig::from_unit(&unit, &[], "kubelet").expect("a command")
+        };
+        let commands = BTreeMap::from(
+            [
+                (
+                    "cp1",
+                    "--provider-id=aws:///i-1 --max-pods=9 --max-pods=50 --node-labels=rack=a",
+                ),
+                (
+                    "w1",
+                    "--node-ip=10.0.0.5 --address=10.0.0.5 --config-dir=/gone --v=2",
+                ),
+                ("w2", "--anonymous-auth=true"),
+                ("w3", "--v=4"),
+            ]
+            .map(|(host, flags)| (host.to_owned(), command(flags))),
+        );
+        let old = RecordedKubelets {
+            set: &make_backup_set(&["cp1"], &[]).manifest,
+            commands: &commands,
+            addresses: &BTreeSet::new(),
+        };
+
+        let cluster = TestCluster::with_inventory(INVENTORY);
+        let spec = ClusterSpec::read(&cluster.cx.site).expect("a spec");
+        let mut state = PlantedState::new(&cluster.cx);
+        let paths = vec!["/gone".to_owned()];
+        state.plant(
+            &["hosts", "w1", "missing_paths", &format!("{paths:?}")],
+            paths,
+        );
+        let adopted = state.result(|state| old.adopt_flags(&spec, &["w3".to_owned()], state));
+
+        let list = |host: &str| {
+            let flags = adopted.by_host[host].iter();
+            let flags: Vec<_> = flags
+                .map(|(name, value)| format!("{name}={value}"))
+                .collect();
+            flags.join(" ")
+        };
+        assert_eq!(
+            list("cp1"),
+            "cloud-provider=external max-pods=50 node-labels=rack=a"
+        );
+        assert_eq!(list("w1"), "cloud-provider=external v=2");
+        assert_eq!([list("cp2"), list("w2")], ["cloud-provider=external"; 2]);
+        assert!(!adopted.by_host.contains_key("w3"));
+        let left_out = adopted.notes.last().expect("a note");
+        assert!(
+            left_out.starts_with("w1: ") && left_out.ends_with("--address, --config-dir"),
+            "{left_out}"
+        );
+    }
+}
