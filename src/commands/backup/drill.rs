@@ -2,7 +2,7 @@
 
 use super::full_drill::FullDrill;
 use super::{begin, set_not_found};
-use crate::backup::{BackupSet, DrillVerification};
+use crate::backup::{BackupSet, DrillVerification, store};
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -64,6 +64,9 @@ pub(super) struct DrillArgs {
     bundle: Option<PathBuf>,
     #[command(flatten)]
     operation: OperationArgs,
+    /// True if this run has copied the set to the stores, and has read it back.
+    #[arg(skip)]
+    is_just_copied: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -88,6 +91,7 @@ impl DrillArgs {
             to: None,
             bundle: None,
             operation,
+            is_just_copied: true,
         }
     }
 
@@ -155,6 +159,11 @@ pub(super) fn run(
         } else {
             DrillDepth::ApiServer(&context.cancel)
         };
+        let mut damage = Vec::new();
+        if !args.is_just_copied {
+            damage = Box::pin(store::repair_copies(&set, &site.places().stores, &record)).await;
+        }
+
         let proven = Box::pin(drill::verify_set(&site, &set, &wanted, depth, &record)).await;
         let proven = match (proven, &full) {
             (Ok(verification), Some(full)) => {
@@ -174,6 +183,15 @@ pub(super) fn run(
                 Ok(tried) => Ok(format!("{verified}; {tried}; {}", trial_start::NOT_SHOWN)),
                 Err(why) => Err(("is VERIFIED, but the trial start failed", why)),
             };
+        }
+
+        for why in &damage {
+            record.warn(None, why.clone());
+        }
+        if result.is_ok() && !damage.is_empty() {
+            let hint = suggest_command("when the store can be written", "kopsrun backup copy");
+            let why = OperationError::new("see the warning").hint(hint.value(name));
+            result = Err(("is VERIFIED, but a store's copy is DAMAGED", why));
         }
 
         let (end, exit_code, message, next) = match &result {

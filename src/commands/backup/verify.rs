@@ -9,16 +9,9 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::facts::backup_catalog;
-use crate::tools::backup::backup_locations;
-use crate::tools::backup::snapshot::{self, SnapshotVerdict};
-
-/// The result of checking one backup set in one location.
-struct VerifiedSet {
-    set: String,
-    /// The name of the store, or `None` for the controller.
-    store: Option<String>,
-    verdict: SnapshotVerdict,
-}
+use crate::step_engine::hint::suggest_command;
+use crate::tools::backup::backup_locations::{self, CopyVerdict};
+use std::collections::BTreeSet;
 
 /// Checks the sets with these names, or all sets if there is no name.
 pub(super) fn run(
@@ -37,40 +30,25 @@ pub(super) fn run(
             _ => ListingDepth::All,
         };
         let (listings, mut listing_errors) = backup_catalog::list_locations(&places, depth).await?;
+        let copies = listings.iter().flat_map(|listing| &listing.found.sets);
+        let names: BTreeSet<_> = copies
+            .map(|set| (set.manifest.taken, &set.manifest.set))
+            .collect();
+
         let mut lines = Vec::new();
-        let mut damaged = Vec::new();
-        for location_listing in listings {
-            for set in &location_listing.found.sets {
-                if !wanted(&set.manifest.set) {
-                    continue;
+        for (_, name) in names.into_iter().filter(|(_, name)| wanted(name)) {
+            for result in backup_locations::verify_copies(&listings, name, &keys).await {
+                match result {
+                    Ok(line) => lines.push(line),
+                    Err(why) => listing_errors.push(why),
                 }
-                let verdict = match &location_listing.store {
-                    None => snapshot::verify(set, &keys),
-                    Some(store) => match backup_locations::verify(store.as_ref(), set).await {
-                        Ok(verdict) => verdict,
-                        Err(why) => {
-                            listing_errors.push(why);
-                            continue;
-                        }
-                    },
-                };
-                lines.push(VerifiedSet {
-                    set: set.manifest.set.clone(),
-                    store: location_listing
-                        .store
-                        .as_ref()
-                        .map(|store| store.name().to_owned()),
-                    verdict,
-                });
             }
-            damaged.extend(
-                location_listing
-                    .found
-                    .damaged
-                    .into_iter()
-                    .filter(|(name, _)| wanted(name)),
-            );
         }
+
+        let damaged = listings
+            .into_iter()
+            .flat_map(|listing| listing.found.damaged);
+        let damaged: Vec<_> = damaged.filter(|(name, _)| wanted(name)).collect();
         Ok((lines, damaged, listing_errors))
     })?;
 
@@ -89,11 +67,11 @@ pub(super) fn run(
     Ok(if bad { ExitKind::Failed.code() } else { 0 })
 }
 
-fn show(lines: &[VerifiedSet], context: &CommandContext) -> Result<(), CliFailure> {
+fn show(lines: &[CopyVerdict], context: &CommandContext) -> Result<(), CliFailure> {
     if context.format == OutputFormat::Json {
         let document: Vec<_> = lines
             .iter()
-            .map(|VerifiedSet { set, store, verdict }| {
+            .map(|CopyVerdict { set, store, verdict, .. }| {
                 let wrong = &verdict.wrong;
                 serde_json::json!({ "set": set, "store": store, "sound": wrong.is_empty(), "wrong": wrong })
             })
@@ -101,10 +79,11 @@ fn show(lines: &[VerifiedSet], context: &CommandContext) -> Result<(), CliFailur
         return context.print_json(&document.into());
     }
 
-    for VerifiedSet {
+    for CopyVerdict {
         set,
         store,
         verdict,
+        is_repairable,
     } in lines
     {
         let name = match store {
@@ -122,6 +101,12 @@ fn show(lines: &[VerifiedSet], context: &CommandContext) -> Result<(), CliFailur
                 format!("{name}: {what}\n  {}\n", wrong.join("\n  "))
             }
         })?;
+
+        if *is_repairable {
+            let hint = suggest_command("repair it from the other copies", "kopsrun backup copy");
+            let hint = context.hint_completer.complete_hint(&hint.value(set));
+            context.print(&format!("  {hint}\n"))?;
+        }
     }
     Ok(())
 }

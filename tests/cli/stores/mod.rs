@@ -196,6 +196,54 @@ fn buckets_hold_copies_that_are_proven() {
     a_refusal_to_remove_is_told(&here, &server);
 }
 
+/// Returns a controller with the first of the [`CLUSTER_SETS`], and a store with a copy of it.
+fn make_stored_set() -> (BackupController, tempfile::TempDir) {
+    let here = BackupController::without_bucket();
+    let store = tempfile::tempdir().expect("a directory");
+    here.make_known_cluster(store.path().to_str().expect("text"));
+    here.says(&["copy", CLUSTER_SETS[0]], 0, &["copied to"]);
+    (here, store)
+}
+
+#[test]
+fn a_set_stays_verified_while_its_copies_together_are_intact() {
+    let (here, store) = make_stored_set();
+    let name = CLUSTER_SETS[0];
+    let copies = [here.backups().join(name), store.path().join(name)];
+    for (dir, damaged) in copies.iter().zip(["snapshot.db", "node1.tar"]) {
+        fs::write(dir.join("verified.json"), "{}").expect("written");
+        fs::write(dir.join(damaged), "y").expect("written");
+    }
+    let list_marks = || {
+        copies
+            .each_ref()
+            .map(|dir| dir.join("verified.json").exists())
+    };
+    let check = ["drill", "--depth=checksums", name];
+
+    here.says(&check, 2, &["DAMAGED", "kopsrun backup copy"]);
+    assert_eq!(list_marks(), [true; 2]);
+
+    fs::write(copies[1].join("snapshot.db"), "y").expect("written");
+    here.says(&check, 2, &["DAMAGED"]);
+    assert_eq!(list_marks(), [false; 2]);
+}
+
+#[test]
+fn a_drill_names_and_repairs_the_damaged_copy_in_a_store() {
+    let (here, store) = make_stored_set();
+    let name = CLUSTER_SETS[0];
+    for file in ["snapshot.db", "manifest.json"] {
+        let stored = store.path().join(name).join(file);
+        let intact = fs::read(&stored).expect("read");
+        fs::write(&stored, "y").expect("written");
+
+        // The drill itself fails, because the snapshot is no database.
+        here.says(&["drill", name], 2, &["is DAMAGED", file, "was repaired"]);
+        assert_eq!(fs::read(&stored).expect("read"), intact);
+    }
+}
+
 #[test]
 fn only_an_unreadable_set_makes_a_directory_store_unreadable() {
     let dir = tempfile::tempdir().expect("a directory");

@@ -24,7 +24,7 @@ pub use listing::{ListingDepth, list_controller_sets, list_sets};
 pub use location::{SftpLogin, StoreLocation};
 pub use mounts::MountRecord;
 pub use remote_sets::{check, contains, manifest, remove, sync_verification};
-pub use repair::{repair, repair_manifest};
+pub use repair::{repair, repair_copies, repair_manifest};
 pub use s3::{BucketSettings, S3Store};
 pub use sftp::SftpStore;
 pub use time_limit::StoreWatches;

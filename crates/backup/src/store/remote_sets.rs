@@ -14,6 +14,7 @@ use crate::sign::{self, SetSigner};
 use crate::verification;
 use futures::{StreamExt, TryStreamExt, stream};
 use kopsrun_safe_types::foreign::JoinName;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use tokio::io::AsyncReadExt;
@@ -60,15 +61,21 @@ pub async fn contains(store: &dyn BackupStore, set: &str) -> Result<bool, Backup
     Ok(files.iter().any(|object| object.file == MANIFEST))
 }
 
-/// Reads all files of the set in the store, and returns a message for each missing or damaged one.
+/// Reads all files of the set in the store, and returns a message for each missing or damaged one, by
+/// its name.
 ///
 /// # Errors
 /// The store fails for another reason than a missing file.
-pub async fn check(store: &dyn BackupStore, set: &BackupSet) -> io::Result<Vec<String>> {
+pub async fn check(
+    store: &dyn BackupStore,
+    set: &BackupSet,
+) -> io::Result<BTreeMap<String, String>> {
     let name = &set.manifest.set;
     let damaged = find_damaged(store, set).await?.into_iter();
-    let messages =
-        damaged.map(|(file, why)| format!("{}/{name}/{}: {why}", store.name(), file.name));
+    let messages = damaged.map(|(file, why)| {
+        let message = format!("{}/{name}/{}: {why}", store.name(), file.name);
+        (file.name, message)
+    });
     Ok(messages.collect())
 }
 

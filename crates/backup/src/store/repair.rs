@@ -1,12 +1,17 @@
-//! Replaces the damaged files of a set on the controller by intact ones from the stores.
+//! Replaces the damaged files of a set on the controller by intact ones from the stores, and the
+//! other way round.
 
-use super::copy::OnDisk;
-use super::remote_sets::{download_file, download_manifest, download_verification, find_damaged};
+use super::copy::{OnDisk, copy};
+use super::remote_sets::{
+    check, contains, download_file, download_manifest, download_verification, find_damaged,
+    manifest,
+};
 use super::{BackupStore, DirectoryStore};
 use crate::backup_set::{BackupSet, MANIFEST, UnpackDirectory, load};
 use crate::error::BackupError;
 use crate::set_directory::SetDirectory;
 use crate::verification;
+use futures::future::join_all;
 use kopsrun_journal::EventSink;
 use kopsrun_safe_types::foreign::JoinName;
 use std::sync::Arc;
@@ -65,6 +70,50 @@ pub async fn repair_manifest(
     };
     let is_repaired = try_stores(stores, &what, sink, download).await;
     is_repaired.then(|| load(here, name).ok())?
+}
+
+/// Reads the copy of the set in each store that has one, and replaces its damaged files. `sink` is
+/// warned of that, and of a store that can't be read. Returns the damage that is left.
+pub async fn repair_copies(
+    set: &BackupSet,
+    stores: &[Arc<dyn BackupStore>],
+    sink: &dyn EventSink,
+) -> Vec<String> {
+    let repairs = stores.iter().map(|store| async move {
+        let damage = describe_damage(set, store.as_ref())
+            .await
+            .unwrap_or_else(|why| {
+                sink.warn(None, format!("a store's copy was not checked: {why}"));
+                None
+            })?;
+        let what = format!("the copy in {} is DAMAGED ({damage})", store.name());
+        if let Err(why) = copy(set, store.as_ref(), sink).await {
+            return Some(format!("{what}, and can't be repaired: {why}"));
+        }
+        sink.warn(None, format!("{what}, and was repaired"));
+        None
+    });
+    join_all(repairs).await.into_iter().flatten().collect()
+}
+
+/// Returns `None` if the store's copy of the set is intact, or if the store has none.
+async fn describe_damage(
+    set: &BackupSet,
+    store: &dyn BackupStore,
+) -> Result<Option<String>, BackupError> {
+    let name = &set.manifest.set;
+    if !contains(store, name).await? {
+        return Ok(None);
+    }
+
+    let path = set.dir.join(MANIFEST);
+    if manifest(store, name).await? != std::fs::read(&path).map_err(BackupError::io(&path))? {
+        return Ok(Some(format!("{MANIFEST} differs")));
+    }
+    let damaged = check(store, set).await.map_err(BackupError::store(store))?;
+    Ok(damaged
+        .into_values()
+        .reduce(|all, one| format!("{all}; {one}")))
 }
 
 pub(super) async fn find_damaged_here(

@@ -1,10 +1,10 @@
 //! Finds backup sets by name or as `latest`, in the controller's backup directory and in stores.
 
-use crate::backup::snapshot::SnapshotVerdict;
+use crate::backup::snapshot::{self, SnapshotVerdict};
 use futures::future::join_all;
-use kopsrun_backup::BackupSet;
 use kopsrun_backup::manifest::SetManifest;
-use kopsrun_backup::store::{self, BackupStore, ListingDepth};
+use kopsrun_backup::store::{self, BackupStore, DirectoryStore, ListingDepth};
+use kopsrun_backup::{BackupSet, DecryptionKeys};
 use kopsrun_facts::backup_catalog::{
     LocationListing, SetCopies, find_set, list_locations, merge_listings,
 };
@@ -246,20 +246,88 @@ pub async fn sync_verification(places: &BackupLocations, set: &BackupSet, sink: 
     }
 }
 
-/// Reads a store's copy of a set again. A damaged copy loses its verification.
-pub async fn verify(
-    store: &dyn BackupStore,
-    set: &BackupSet,
-) -> Result<SnapshotVerdict, OperationError> {
-    let wrong = store::check(store, set).await;
-    let wrong = wrong.map_err(|why| OperationError::new(format!("{}: {why}", store.name())))?;
-    if !wrong.is_empty() {
-        set.revoke()?;
-        store::sync_verification(set, store).await?;
+/// The result of reading one copy of a backup set.
+pub struct CopyVerdict {
+    pub set: String,
+    /// The name of the store, or `None` for the controller.
+    pub store: Option<String>,
+    pub verdict: SnapshotVerdict,
+    /// True if the copy is damaged, and each damaged file is intact in another copy.
+    pub is_repairable: bool,
+}
+
+/// Reads each copy of the set `name` in the `listings`. A damaged copy loses its verification, unless
+/// the copies together have all files intact. A store that fails gives an error.
+pub async fn verify_copies(
+    listings: &[LocationListing],
+    name: &str,
+    keys: &DecryptionKeys,
+) -> Vec<Result<CopyVerdict, OperationError>> {
+    let mut copies = Vec::new();
+    let mut results = Vec::new();
+    for listing in listings {
+        let Some(set) = listing
+            .found
+            .sets
+            .iter()
+            .find(|set| set.manifest.set == name)
+        else {
+            continue;
+        };
+        let here = DirectoryStore::new(set.directory.path.clone());
+        let store = listing.store.as_deref();
+        match store::check(store.unwrap_or(&here), set).await {
+            Ok(damaged) => copies.push((store, set, damaged)),
+            // The closer check of the controller's copy names the file.
+            Err(_) if store.is_none() => {
+                results.push(verify_copy(None, set, Vec::new(), false, keys).await)
+            }
+            Err(why) => results.push(Err(OperationError::new(format!(
+                "{}: {why}",
+                listing.place()
+            )))),
+        }
     }
-    Ok(SnapshotVerdict {
+
+    for (store, set, damaged) in &copies {
+        let is_intact_elsewhere = |file: &String| {
+            copies
+                .iter()
+                .any(|(_, other, own)| other.manifest == set.manifest && !own.contains_key(file))
+        };
+        let is_repairable = !damaged.is_empty() && damaged.keys().all(is_intact_elsewhere);
+        let wrong = damaged.values().cloned().collect();
+        results.push(verify_copy(*store, set, wrong, is_repairable, keys).await);
+    }
+    results
+}
+
+/// Finishes the check of a copy whose checksums have shown the damage `wrong`. The controller's copy
+/// is also decrypted and opened.
+async fn verify_copy(
+    store: Option<&dyn BackupStore>,
+    set: &BackupSet,
+    wrong: Vec<String>,
+    is_repairable: bool,
+    keys: &DecryptionKeys,
+) -> Result<CopyVerdict, OperationError> {
+    let mut verdict = SnapshotVerdict {
         wrong,
         locked: false,
+    };
+    match store {
+        None if !is_repairable => verdict = snapshot::verify(set, keys),
+        Some(store) if !is_repairable && !verdict.wrong.is_empty() => {
+            set.revoke()?;
+            store::sync_verification(set, store).await?;
+        }
+        _ => {}
+    }
+    Ok(CopyVerdict {
+        set: set.manifest.set.clone(),
+        store: store.map(|store| store.name().to_owned()),
+        verdict,
+        is_repairable,
     })
 }
 

@@ -121,7 +121,7 @@ async fn decide_on_intact_sets(
         if wrong.is_empty() {
             intact.insert(name);
         } else {
-            let reason = wrong.join("; ");
+            let reason = wrong.into_values().collect::<Vec<_>>().join("; ");
             listing.found.sets.retain(|set| set.manifest.set != name);
             listing
                 .found
