@@ -112,7 +112,12 @@ fn commit(args: &RestoreEtcdArgs, context: &CommandContext) -> Result<u8, CliFai
 
         let describe = |data: &OldData| {
             let mib = data.size as f64 / 1_048_576.0;
-            format!("{}: {} ({mib:.1} MiB)", data.host, data.path)
+            let age = if data.is_unread {
+                ", unreadable, so of UNKNOWN age"
+            } else {
+                ""
+            };
+            format!("{}: {} ({mib:.1} MiB{age})", data.host, data.path)
         };
         let lines: Vec<String> = old_data.iter().map(describe).collect();
         if args.planning.plan {

@@ -22,14 +22,13 @@ pub(crate) use steps::reinstall;
 
 use crate::Operation;
 use crate::recovery_lock::refuse_returned_quorum;
-use futures::future::join_all;
 use kopsrun_cluster::ReleaseVersion;
-use kopsrun_facts::etcd::{member_host, status, stored_data};
+use kopsrun_facts::etcd::{member_host, status};
 use kopsrun_journal::LockHolder;
 use kopsrun_state::{ClusterState, PlanResult, StateReader};
 use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::cluster_site::ClusterSite;
-use kopsrun_step_engine::groups::{self, ETCD};
+use kopsrun_step_engine::groups;
 use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use kopsrun_step_engine::run_identity::lock_machines;
@@ -203,6 +202,8 @@ pub struct OldData {
     pub path: String,
     /// The size on disk, in bytes.
     pub size: u64,
+    /// True if its database can't be read, so that it may be newer than the running etcd.
+    pub is_unread: bool,
 }
 
 /// Lists the old data that restores have left on the hosts of the etcd group. Refuses while a host
@@ -224,36 +225,44 @@ pub async fn find_old_data(site: &ClusterSite) -> Result<Vec<OldData>, Operation
         .hint(suggest_command("check the members", "kopsrun etcd status")));
     }
 
-    let group = site.inventory.group_hosts(ETCD).unwrap_or_default();
-    let found = join_all(group.iter().map(|name| async move {
-        let remote = site.host(name).await?;
-        let found = member_host::list_old_data(&remote).await?;
-        let aside = |(path, size)| OldData {
-            host: name.to_string(),
-            path,
-            size,
-        };
-        Ok::<_, OperationError>(found.into_iter().map(aside).collect::<Vec<_>>())
-    }))
-    .await;
-    let all: Vec<Vec<OldData>> = found.into_iter().collect::<Result<_, OperationError>>()?;
-    let all: Vec<OldData> = all.into_iter().flatten().collect();
+    let hosts = groups::require_etcd_hosts(site)?;
+    let mut reader = StateReader::without_run(site);
+    let found = reader.decide(|state| select_old_data(&hosts, view.revision(), state));
+    Ok(found.await?)
+}
 
-    for OldData { host, path, .. } in &all {
-        let database = stored_data::database(site, host, &format!("{path}/snap/db")).await?;
-        if let Ok(stored) = database
-            && stored.revision > view.revision()
-        {
-            return Err(OperationError::new(format!(
-                "{host} has NEWER data in {path} than the running etcd: revision {} against {}",
-                stored.revision,
-                view.revision()
-            ))
-            .hint(suggest_command(
-                "to keep it, stop the running members, then",
-                "kopsrun recover",
-            ))
-            .hint("if you are sure that it is not needed, delete that directory yourself"));
+/// Returns the old data on `hosts`. Refuses if any is beyond the `running` revision.
+fn select_old_data(
+    hosts: &[String],
+    running: i64,
+    state: &ClusterState,
+) -> PlanResult<Vec<OldData>> {
+    let doubtful = newer_old_data::list_newer_old_data(hosts, running, state)?;
+    if let Some(newest) = doubtful.last()
+        && let Ok(revision) = newest.revision
+    {
+        return Err(OperationError::new(format!(
+            "{} has NEWER data in {} than the running etcd: revision {revision} against {running}",
+            newest.host, newest.path
+        ))
+        .hint(suggest_command(
+            "to keep it, stop the running members, then",
+            "kopsrun recover",
+        ))
+        .hint("if you are sure that it is not needed, delete that directory yourself")
+        .into());
+    }
+
+    let mut all = Vec::new();
+    for host in hosts {
+        for (path, size) in state.host(host).old_etcd_data()? {
+            let mut unread = doubtful.iter();
+            all.push(OldData {
+                host: host.clone(),
+                path: path.clone(),
+                size: *size,
+                is_unread: unread.any(|data| data.host == host && data.path == path),
+            });
         }
     }
     Ok(all)
@@ -279,7 +288,9 @@ mod tests {
     use super::*;
     use crate::operation::draw_operation;
     use kopsrun_backup::BackupSet;
+    use kopsrun_backup::snapshot::StoredDatabase;
     use kopsrun_facts::test_objects::make_backup_set;
+    use kopsrun_state::PlantedState;
     use kopsrun_step_engine::test_cluster::{TestCluster, assert_plan};
     use kopsrun_tools::backup::drill;
 
@@ -351,5 +362,36 @@ mod tests {
     fn data_are_left_alone_once_the_restored_cluster_serves() {
         assert_plan("restore-etcd", &draw_restore(false));
         assert_plan("restore-etcd-that-serves", &draw_restore(true));
+    }
+
+    #[test]
+    fn a_commit_refuses_newer_data_and_names_what_it_cannot_read() {
+        let cluster = TestCluster::new();
+        let hosts = ["node1", "node2"].map(str::to_owned);
+        let path = "/var/lib/etcd/member.before-1";
+        let database = StoredDatabase {
+            revision: 200,
+            applied: None,
+            voters: Vec::new(),
+            learners: Vec::new(),
+            removed: Vec::new(),
+        };
+        let mut state = PlantedState::new(&cluster.cx);
+        for (host, database) in hosts.iter().zip([Ok(database), Err("damaged".to_owned())]) {
+            state.plant(
+                &["hosts", host, "old_etcd_data"],
+                vec![(path.to_owned(), 1_u64)],
+            );
+            state.plant(&["hosts", host, "stored_database", path], database);
+        }
+
+        let text = state.refusal(|state| select_old_data(&hosts, 199, state));
+        assert!(
+            text.contains("node1 has NEWER data") && text.contains("kopsrun recover"),
+            "{text}"
+        );
+
+        let all = state.result(|state| select_old_data(&hosts, 200, state));
+        assert_eq!([all[0].is_unread, all[1].is_unread], [false, true]);
     }
 }
