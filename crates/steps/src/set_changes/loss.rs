@@ -54,8 +54,9 @@ pub(super) fn describe_loss(
     if let Some((revision, place)) = &latest.revision
         && *revision > archived
     {
+        // The revision also rises when a command takes or releases the cluster lock.
         let writes = count_of(revision - archived, "write");
-        loss = format!("{loss}: at least {writes} ({place})");
+        loss = format!("{loss}: at least {writes} ({place}), counting any by kopsrun itself");
         has_count = true;
     }
 

@@ -80,7 +80,7 @@ fn a_loss_that_cannot_be_counted_is_unknown() {
 
     let (text, _) = describe(130);
     assert!(
-        text.ends_with("at least 30 writes (found on etcd1)"),
+        text.ends_with("at least 30 writes (found on etcd1), counting any by kopsrun itself"),
         "{text}"
     );
 }
