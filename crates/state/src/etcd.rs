@@ -155,15 +155,22 @@ impl ClusterState {
         Ok(held.as_ref().map(|held| &held.0))
     }
 
+    /// Returns a description if the etcd hosts run two clusters, with the same ID or with different
+    /// ones.
+    pub fn describe_etcd_sides(&self) -> PlanResult<Option<&str>> {
+        let split = self.etcd_split();
+        let other_clusters = self.other_etcd_clusters();
+        Ok(split?.or(other_clusters?))
+    }
+
     /// Returns everything that `etcd status` shows.
     pub fn etcd_status(&self) -> PlanResult<EtcdStatus> {
-        let split = self.etcd_split();
+        let split = self.describe_etcd_sides();
         let view = self.etcd()?;
 
         let access = self.etcd_access(EtcdClusterKind::Main);
-        let other_clusters = self.other_etcd_clusters();
         let lock = self.lock_holder().attempt();
-        let split = split?.or(other_clusters?).map(str::to_owned);
+        let split = split?.map(str::to_owned);
         Ok(EtcdStatus::new(view.clone(), access?, split, lock?))
     }
 

@@ -10,8 +10,10 @@ use super::plan::{MembershipOverrides, quorum_lost};
 use super::steps::prepare::DOCKER_PROGRAMS;
 use super::{MembershipRequest, intent_file, member_urls};
 use kopsrun_cluster::ObservedMember;
+use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_facts::etcd::etcd_service::EtcdService;
 use kopsrun_facts::etcd::inspect_member_machine::{DataDirState, MachineState};
+use kopsrun_facts::etcd::status;
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult};
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
@@ -149,10 +151,16 @@ impl TemplateSearch<'_> {
         let mut hosts = hosts.filter(|host| !self.request.changes_host(host) && is_healthy(host));
 
         let Some(first) = hosts.next() else {
+            // After a recovery, this host may be the only member, and the others the old cluster.
+            if self.site.etcd_cluster == EtcdClusterKind::Main {
+                status::refuse_split(self.state.describe_etcd_sides()?)?;
+            }
+
             let all = self.request.list_hosts(self.site);
             let (_, unreachable) = self.state.split_reachable(all)?;
             let why = OperationError::new("no other host with a healthy etcd member is reachable");
-            return Err(why.with_causes(&unreachable).into());
+            let hint = suggest_command("check the members", "kopsrun etcd status");
+            return Err(why.with_causes(&unreachable).hint(hint).into());
         };
         let template = self.describe_template(first)?;
         let source = self.find_certificates(&template)?;
