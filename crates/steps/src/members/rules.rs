@@ -302,10 +302,8 @@ pub(super) fn sizes(seen: &ObservedMember) -> String {
 
 /// Returns the revision to compact to, so that the last `keep` revisions stay.
 pub(super) fn compact_to(view: &ClusterView, keep: i64) -> i64 {
-    let statuses = view.members.iter().filter_map(|s| s.status.as_ref());
-    let revision = statuses.map(|s| s.revision).max().unwrap_or_default();
     // Always keep the last revision: etcd 3.4 returns no hash for fully compacted data.
-    (revision - keep.max(1)).max(1)
+    (view.revision() - keep.max(1)).max(1)
 }
 
 fn disarm(view: &ClusterView, corrupt: bool) -> Result<Vec<String>, OperationError> {
