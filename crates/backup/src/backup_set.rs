@@ -1,6 +1,6 @@
 //! Backup sets on disk. A set is written under a temporary name, and is listed only when it is complete.
 
-use super::error::BackupError;
+use super::error::{BackupError, if_there};
 use super::manifest::SetManifest;
 use super::set_directory::SetDirectory;
 use super::sign::{self, SignatureDoubt};
@@ -330,9 +330,8 @@ pub fn list(directory: &SetDirectory) -> Result<SetListing, BackupError> {
 
 /// Returns the names in `root`. A missing directory has none.
 pub(super) fn list_folders(root: &Path) -> Result<Vec<String>, BackupError> {
-    let entries = match fs::read_dir(root) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries.map_err(BackupError::io(root))?,
+    let Some(entries) = if_there(fs::read_dir(root)).map_err(BackupError::io(root))? else {
+        return Ok(Vec::new());
     };
     let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
     names

@@ -58,3 +58,11 @@ impl BackupError {
         }
     }
 }
+
+/// Turns the error `NotFound` into `None`.
+pub(crate) fn if_there<T>(read: io::Result<T>) -> io::Result<Option<T>> {
+    match read {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some),
+    }
+}

@@ -3,6 +3,7 @@
 //! Anyone with write access can create links there, so no link below the store's directory is followed.
 
 use super::{BackupStore, MountRecord, StoreReader, StoredObject, TransferBegun, skip_foreign};
+use crate::error::if_there;
 use futures::future::BoxFuture;
 use kopsrun_safe_types::foreign::JoinName;
 use rustix::fs::{AtFlags, Mode, OFlags};
@@ -121,7 +122,7 @@ impl StoreRoot {
         }
 
         let folder = self.folder(set)?;
-        gone_is_fine(remove_in(&folder, part))?;
+        if_there(remove_in(&folder, part))?;
         let file = open_in(
             &folder,
             part,
@@ -132,7 +133,8 @@ impl StoreRoot {
 
     /// Adds the regular files in a set's folder to `into`.
     fn files(&self, set: &str, into: &mut Vec<StoredObject>) -> io::Result<()> {
-        for entry in gone_is_empty(fs::read_dir(self.path.entry(set)))? {
+        let entries = if_there(fs::read_dir(self.path.entry(set)))?;
+        for entry in entries.into_iter().flatten() {
             let entry = entry?;
             let meta = entry.metadata()?;
             if meta.is_file() {
@@ -170,24 +172,6 @@ fn remove_in(folder: &fs::File, file: &str) -> io::Result<()> {
         relative_path(file),
         AtFlags::empty(),
     )?)
-}
-
-/// Returns the entries of a directory, or no entries if the directory doesn't exist.
-fn gone_is_empty(
-    entries: io::Result<fs::ReadDir>,
-) -> io::Result<impl Iterator<Item = io::Result<fs::DirEntry>>> {
-    match entries {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None.into_iter().flatten()),
-        entries => Ok(Some(entries?).into_iter().flatten()),
-    }
-}
-
-/// Treats the error `NotFound` as success.
-fn gone_is_fine(result: io::Result<()>) -> io::Result<()> {
-    match result {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result,
-    }
 }
 
 impl BackupStore for DirectoryStore {
@@ -252,16 +236,20 @@ impl BackupStore for DirectoryStore {
         let set = set.to_owned();
         let file = file.to_owned();
         Box::pin(self.run_on_thread(move |root| {
-            gone_is_fine(
-                root.folder(&set)
-                    .and_then(|folder| remove_in(&folder, &file)),
-            )
+            let removed = root
+                .folder(&set)
+                .and_then(|folder| remove_in(&folder, &file));
+            if_there(removed).map(drop)
         }))
     }
 
     fn remove_folder<'a>(&'a self, set: &'a str) -> BoxFuture<'a, io::Result<()>> {
         let set = set.to_owned();
-        Box::pin(self.run_on_thread(move |root| gone_is_fine(fs::remove_dir(root.path.entry(set)))))
+        Box::pin(
+            self.run_on_thread(move |root| {
+                if_there(fs::remove_dir(root.path.entry(set))).map(drop)
+            }),
+        )
     }
 }
 

@@ -5,7 +5,7 @@ use super::{BackupStore, StoredObject, is_plain};
 use crate::backup_set::{
     BackupSet, CLUSTER_KIND, MANIFEST, MAX_MANIFEST_BYTES, SNAPSHOT_KINDS, SetListing, list_folders,
 };
-use crate::error::BackupError;
+use crate::error::{BackupError, if_there};
 use crate::set_directory::SetDirectory;
 use crate::{sign, verification};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -270,12 +270,4 @@ async fn download_small_file(
     let mut into = tokio::fs::File::create(path).await?;
     tokio::io::copy(&mut from.take(MAX_MANIFEST_BYTES), &mut into).await?;
     Ok(())
-}
-
-/// Turns the error `NotFound` into `None`.
-pub(super) fn if_there<T>(read: io::Result<T>) -> io::Result<Option<T>> {
-    match read {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        read => read.map(Some),
-    }
 }

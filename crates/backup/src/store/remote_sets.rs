@@ -1,13 +1,12 @@
 //! Checks and removes the sets in a store, and downloads single files of them.
 
 use super::copy::{CopyProgress, OnDisk, UploadReader, drain, put, upload_signature};
-use super::listing::if_there;
 use super::pending_transfer::{self, TransferNote};
 use super::{BackupStore, is_plain};
 use crate::backup_set::{
     BackupSet, MANIFEST, MAX_MANIFEST_BYTES, parse_manifest, prepare_private, private_file,
 };
-use crate::error::BackupError;
+use crate::error::{BackupError, if_there};
 use crate::manifest::SetManifest;
 use crate::set_directory::SetDirectory;
 use crate::sign::{self, SetSigner};

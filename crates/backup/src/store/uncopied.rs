@@ -46,7 +46,7 @@ impl UncopiedSets {
     /// The notes can't be read.
     pub fn list(&self) -> Result<Vec<String>, BackupError> {
         let read_names = || {
-            let entries = super::listing::if_there(fs::read_dir(&self.0))?;
+            let entries = crate::error::if_there(fs::read_dir(&self.0))?;
             let entries = entries.into_iter().flatten();
             let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
             names.collect::<io::Result<_>>()
