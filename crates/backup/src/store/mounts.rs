@@ -9,9 +9,14 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 const FSTAB: &str = "/etc/fstab";
 const UNITS: &str = "/etc/systemd/system";
+/// The time for which the declared mounts are remembered. A listing asks once for each set, and a
+/// daemon must still notice an edit.
+const DECLARED_MOUNTS_AGE: Duration = Duration::from_secs(2);
 
 /// A store's directory and each directory above it, with the id of its file system.
 ///
@@ -47,6 +52,8 @@ impl FileSystemChain {
 pub struct MountRecord {
     dir: PathBuf,
     file: PathBuf,
+    /// The declared mounts, and the time at which they were read.
+    declared: Mutex<Option<(Instant, Arc<[DeclaredMount]>)>>,
 }
 
 impl MountRecord {
@@ -54,7 +61,19 @@ impl MountRecord {
     pub fn in_state(state: &Path, name: &str) -> Self {
         let dir = state.join("store-mounts");
         let file = dir.entry(hex::encode(&Sha256::digest(name)[..8]));
-        Self { dir, file }
+        Self {
+            dir,
+            file,
+            declared: Mutex::default(),
+        }
+    }
+
+    fn read_declared_mounts(&self) -> Arc<[DeclaredMount]> {
+        let mut known = self.declared.lock().unwrap_or_else(PoisonError::into_inner);
+        known.take_if(|(time, _)| time.elapsed() > DECLARED_MOUNTS_AGE);
+        let (_, mounts) =
+            known.get_or_insert_with(|| (Instant::now(), list_declared_mounts().into()));
+        Arc::clone(mounts)
     }
 
     /// Fails if the store was on a mounted file system before, and that is not mounted now.
@@ -89,7 +108,8 @@ impl MountRecord {
         let is_above =
             |point: &Path| dir.starts_with(point) || chain.0.iter().any(|(path, _)| path == point);
         // Other mounts are not touched: they may hang.
-        for mount in list_declared_mounts()
+        for mount in self
+            .read_declared_mounts()
             .iter()
             .filter(|mount| is_above(&mount.point))
         {
