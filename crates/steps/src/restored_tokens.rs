@@ -9,6 +9,7 @@ use kopsrun_backup::manifest::SetManifest;
 use kopsrun_cluster::EtcdCluster;
 use kopsrun_cluster::kube::BootstrapToken;
 use kopsrun_facts::encryption::format_mark;
+use kopsrun_facts::registry_prefix::RegistryPrefix;
 use kopsrun_journal::EventSink;
 use kopsrun_step_engine::hint::quote_value;
 use kopsrun_step_engine::wording::{count_of, list_some};
@@ -54,10 +55,11 @@ fn select_returned<'a>(
 }
 
 /// Deletes the tokens of the set, except those that were `live` just before the restore. Returns
-/// the result for the step.
+/// the result for the step. Without a `registry`, all keys are searched.
 pub async fn delete_returned_tokens(
     cx: &RunContext,
     etcd: &EtcdCluster,
+    registry: Option<&RegistryPrefix>,
     set: &BackupSet,
     live: &[BootstrapToken],
 ) -> Result<String, OperationError> {
@@ -66,7 +68,10 @@ pub async fn delete_returned_tokens(
         return Ok("an earlier run has deleted them".to_owned());
     }
 
-    let revisions = etcd.list_key_revisions().await?;
+    let prefix = registry.map(|registry| registry.to_key(SYSTEM_SECRETS.trim_start_matches('/')));
+    let revisions = etcd
+        .list_revisions_under(&prefix.unwrap_or_default())
+        .await?;
     let returned = select_returned(&revisions, &set.manifest, live);
     for key in &returned {
         etcd.delete_key(key).await?;

@@ -118,15 +118,37 @@ impl EtcdCluster {
     /// # Errors
     /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn list_key_revisions(&self) -> Result<BTreeMap<Vec<u8>, i64>, EtcdError> {
+        self.list_revisions_under("").await
+    }
+
+    /// Does the same as [`Self::list_key_revisions`] for the keys that begin with `prefix`.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
+    pub async fn list_revisions_under(
+        &self,
+        prefix: &str,
+    ) -> Result<BTreeMap<Vec<u8>, i64>, EtcdError> {
+        // For etcd, a zero byte is both the first key and the end of all keys. UTF-8 has no byte 255.
+        let mut first = vec![0];
+        let mut end = vec![0];
+        if let Some((last, rest)) = prefix.as_bytes().split_last() {
+            first = prefix.into();
+            end = [rest, &[last + 1]].concat();
+        }
         let options = &GetOptions::new()
-            .with_from_key()
+            .with_range(end)
             .with_keys_only()
             .with_limit(5000)
             .with_revision(self.revision().await?);
 
         let mut all = BTreeMap::<Vec<u8>, i64>::new();
         loop {
-            let from = &[all.keys().next_back().map_or(&[][..], Vec::as_slice), &[0]].concat();
+            let next = all
+                .keys()
+                .next_back()
+                .map(|last| [last.as_slice(), &[0]].concat());
+            let from = next.as_ref().unwrap_or(&first);
             let read = self.call_any_member("list the keys", CALL_LIMIT, |mut client| async move {
                 client.get(from.clone(), Some(options.clone())).await
             });

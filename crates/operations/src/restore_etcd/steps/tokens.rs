@@ -13,5 +13,13 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 
 async fn run(restore: &RestoreContext) -> Result<String, OperationError> {
     let live = restore.find_live_tokens().unwrap_or_default();
-    delete_returned_tokens(&restore.cx, &restore.etcd().await?, &restore.set, live).await
+    let registry = restore.keys.registry.as_ref();
+    delete_returned_tokens(
+        &restore.cx,
+        &restore.etcd().await?,
+        registry,
+        &restore.set,
+        live,
+    )
+    .await
 }
