@@ -10,11 +10,16 @@ mod one_plane;
 
 use crate::machines::kubernetes::KubeCluster;
 use chapter::{Chapter, SharedCluster};
+use std::fs::File;
+use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Instant;
 
 /// The seconds that the journeys may take on two cores, in `make test` and in all.
 const BUDGETS: [u32; 2] = [9 * 60, 55 * 60];
+
+/// nextest shows a journey's output only at its end, and only if it has failed.
+const CHAPTER_LOG: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/chapters.log");
 
 /// A list of chapters for one kind of cluster.
 struct Journey {
@@ -73,9 +78,17 @@ fn report<T>(name: &str, seconds: u32, work: impl FnOnce() -> T) -> T {
     let began = Instant::now();
     let result = catch_unwind(AssertUnwindSafe(work));
 
-    let verdict = if result.is_ok() { "passed" } else { "FAILED" };
     let took = began.elapsed().as_secs();
-    eprintln!("chapter {name}: {verdict} in {took} s, listed with {seconds} s");
+    let mut line = format!("chapter {name}: {took} s, listed with {seconds} s\n");
+    if let Err(why) = &result {
+        let why = why.downcast_ref::<String>().map_or("", String::as_str);
+        line = format!("FAILED {line}{why}\n");
+    }
+    eprint!("{line}");
+    let log = File::options().create(true).append(true).open(CHAPTER_LOG);
+    let written = log.and_then(|mut log| log.write_all(line.as_bytes()));
+    written.expect("the log of the chapters");
+
     result.unwrap_or_else(|why| resume_unwind(why))
 }
 
