@@ -3,10 +3,11 @@
 use super::{RemoveFacts, RemoveGoal, RemoveOptions};
 use crate::drain::PodSurvey;
 use kopsrun_cluster::kube::{Node, cordoned_by, is_on, is_unreachable, machine_id, ready};
+use kopsrun_cluster::machine::layout::ETCD_DATA;
 use kopsrun_facts::api_route::former_address;
 use kopsrun_facts::fence;
 use kopsrun_facts::node;
-use kopsrun_state::{ClusterHost, ClusterState, PlanResult};
+use kopsrun_state::{ClusterHost, ClusterState, PlanOutcome, PlanResult};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::{OperationError, groups};
 use std::borrow::Cow;
@@ -104,6 +105,13 @@ pub(super) fn identify_node(
         identify_machine(site, host, node, nodes, &mut facts)?;
     } else if is_removal && node.is_some_and(is_unreachable) {
         facts.unreachable = Some(OperationError::new("it is not in the inventory"));
+    }
+
+    // After `etcd remove`, the host may have left the group with its data.
+    let is_unlisted = facts.is_control_plane && !facts.member;
+    if is_removal && is_unlisted && !options.replaced && !facts.machine_is_gone() {
+        let has_data = host.has_path(&format!("{ETCD_DATA}/member")).attempt()?;
+        facts.has_unlisted_etcd_data = has_data.unwrap_or(true);
     }
 
     if node.is_none() && !options.replaced {

@@ -44,6 +44,8 @@ pub struct RemoveFacts {
     pub is_control_plane: bool,
     /// True if the inventory lists the host as an etcd member.
     pub member: bool,
+    /// True if a control-plane node outside of the group `etcd` leaves, and has a member's data.
+    pub has_unlisted_etcd_data: bool,
     /// Notes on the removal of the node's etcd member, or `None` if this plan removes no member.
     pub membership: Option<Vec<String>>,
     /// The other control-plane hosts, each with whether its API server is ready, or `None` if that
@@ -218,7 +220,8 @@ impl RemoveFindings {
     }
 
     fn plan_data_removal(&self) -> PlanPart {
-        if self.has_machine() && self.facts.leaves_etcd(&self.options) {
+        let has_data = self.facts.leaves_etcd(&self.options) || self.facts.has_unlisted_etcd_data;
+        if self.has_machine() && has_data {
             remove_data::plan_part(&self.context.cx, &self.context.host)
         } else {
             PlanPart::default()

@@ -321,3 +321,12 @@ fn an_api_server_without_an_answer_is_called_unknown() {
     assert!(unready.contains("no other control-plane node"), "{unready}");
     assert!(check_rules(&with_other(Some(true)), &remove()).is_ok());
 }
+
+#[test]
+fn the_data_of_a_member_that_has_left_earlier_is_deleted() {
+    let facts = RemoveFacts {
+        has_unlisted_etcd_data: true,
+        ..worker()
+    };
+    assert!(steps(&facts, &remove()).contains(&"remove-data".to_owned()));
+}
