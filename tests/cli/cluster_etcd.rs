@@ -270,6 +270,19 @@ async fn etcd_without_client_certificates_or_tls_is_reached() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_are_listed_under_a_prefix_or_all() {
+    let cluster = LocalCluster::start(1);
+    let etcd = open_healthy(&cluster).await;
+    for key in ["/a", "/a/b", "/a0", "z"] {
+        etcd.put(key, b"").await.expect("written");
+    }
+
+    let some = etcd.list_revisions_under("/a/").await.expect("listed");
+    assert_eq!(some.into_keys().collect::<Vec<_>>(), [b"/a/b"]);
+    assert_eq!(etcd.list_key_revisions().await.expect("listed").len(), 4);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_forgot_the_others_is_a_split() {
     let mut cluster = LocalCluster::start(3);
     assert_eq!(open_healthy(&cluster).await.describe_split().await, None);
