@@ -86,6 +86,8 @@ pub struct PruneCandidate {
     pub verified: bool,
     /// True if the set also has the control plane's files and keys.
     pub complete: bool,
+    /// True if the set may be that of an emptied etcd.
+    pub doubtful: bool,
     /// The hosts whose files the set has.
     pub hosts: Vec<String>,
     /// The hosts whose files the set lacks, because they couldn't be read.
@@ -106,11 +108,12 @@ pub enum RetentionDecision {
 
 const VERIFIED: &str = "verified";
 const NEWEST_DATA: &str = "highest revision";
+const LAST_CHECKED: &str = "last checked";
 
 impl RetentionDecision {
     /// Returns whether this is one of the sets that must be intact before any set is removed.
     pub fn must_be_intact(&self) -> bool {
-        let is_needed = |why: &&str| [VERIFIED, NEWEST_DATA].contains(why);
+        let is_needed = |why: &&str| [VERIFIED, NEWEST_DATA, LAST_CHECKED].contains(why);
         matches!(self, Self::Keep(reasons) if reasons.iter().any(is_needed))
     }
 }
@@ -201,6 +204,15 @@ pub fn plan(sets: &[PruneCandidate], policy: &RetentionPolicy) -> Vec<RetentionD
         keep(index, NEWEST_DATA);
     }
 
+    // An emptied etcd passes the old revision in time.
+    for order in [&newest, &verified] {
+        if let Some(at) = order.iter().position(|&index| !sets[index].doubtful)
+            && at > 0
+        {
+            keep(order[at], LAST_CHECKED);
+        }
+    }
+
     if verified.len() < policy.verified {
         for &index in &newest {
             keep(index, "too few are verified");
@@ -281,6 +293,18 @@ mod tests {
             monday("2026-11-22".parse().expect("a Sunday")).to_string(),
             "2026-11-16"
         );
+    }
+
+    #[test]
+    fn a_set_that_may_be_of_an_emptied_etcd_displaces_no_other() {
+        let mut sets = [1, 2, 3].map(|day| set(&format!("2026-11-0{day}T10:00:00Z"), true));
+        sets[2].doubtful = true;
+        let policy = RetentionPolicy {
+            last: 1,
+            verified: 1,
+            ..RetentionPolicy::default()
+        };
+        assert_eq!(left(&sets, &policy), sets[1..]);
     }
 
     #[test]

@@ -230,6 +230,25 @@ fn a_set_stays_verified_while_its_copies_together_are_intact() {
 }
 
 #[test]
+fn pruning_keeps_the_last_intact_copy_of_a_set_that_stays() {
+    let (here, store) = make_stored_set();
+    let name = CLUSTER_SETS[0];
+    for later in &CLUSTER_SETS[1..] {
+        here.says(&["copy", later], 0, &["copied to"]);
+        fs::remove_dir_all(here.backups().join(later)).expect("removed");
+    }
+    let prune = ["prune", "--keep=last=1,verified=0"];
+
+    fs::write(here.backups().join(name).join("snapshot.db"), "y").expect("written");
+    here.says(&prune, 0, &["damaged elsewhere"]);
+    assert!(store.path().join(name).exists());
+
+    here.says(&["copy", name], 0, &[]);
+    here.says(&prune, 0, &[]);
+    assert!(!store.path().join(name).exists());
+}
+
+#[test]
 fn a_drill_names_and_repairs_the_damaged_copy_in_a_store() {
     let (here, store) = make_stored_set();
     let name = CLUSTER_SETS[0];

@@ -79,7 +79,51 @@ pub async fn plan_locations(
             Err(why) => closed.push(why),
         }
     }
+    keep_last_intact_copies(&places.here, &mut plans).await;
     Ok((plans, closed))
+}
+
+/// Keeps a copy that its location would remove, if the set stays elsewhere, but only damaged.
+async fn keep_last_intact_copies(here: &SetDirectory, plans: &mut [PrunePlan]) {
+    let removed = plans.iter().flat_map(PrunePlan::sets_to_remove);
+    let removed: BTreeSet<_> = removed.map(|set| set.manifest.set.clone()).collect();
+    let mut damaged = BTreeSet::new();
+    let mut intact = BTreeSet::new();
+
+    for plan in plans.iter() {
+        let listing = &plan.location_listing;
+        damaged.extend(listing.found.damaged.iter().map(|(name, _)| name.clone()));
+        for (set, fate) in plan.sets() {
+            let name = &set.manifest.set;
+            if *fate == RetentionDecision::Remove
+                || !removed.contains(name)
+                || intact.contains(name)
+            {
+                continue;
+            }
+            match store::check(open_location(here, listing).as_ref(), set).await {
+                Ok(wrong) if wrong.is_empty() => intact.insert(name.clone()),
+                _ => damaged.insert(name.clone()),
+            };
+        }
+    }
+
+    for plan in plans {
+        for (set, fate) in sets_with_snapshot(&plan.location_listing).zip(&mut plan.fates) {
+            let name = &set.manifest.set;
+            if *fate == RetentionDecision::Remove
+                && damaged.contains(name)
+                && !intact.contains(name)
+            {
+                *fate = RetentionDecision::Keep(vec!["damaged elsewhere"]);
+            }
+        }
+    }
+}
+
+fn open_location(here: &SetDirectory, listing: &LocationListing) -> Arc<dyn store::BackupStore> {
+    let here = || Arc::new(store::DirectoryStore::new(here.path.clone())) as _;
+    listing.store.clone().unwrap_or_else(here)
 }
 
 /// Decides on the sets of one location. Older sets are removed because the newest and the verified ones
@@ -90,8 +134,7 @@ async fn decide_on_intact_sets(
     policy: &RetentionPolicy,
     meant: &KnownCluster,
 ) -> Result<PrunePlan, OperationError> {
-    let here = || Arc::new(store::DirectoryStore::new(here.path.clone())) as _;
-    let place = listing.store.clone().unwrap_or_else(here);
+    let place = open_location(here, &listing);
     let mut intact = BTreeSet::new();
 
     loop {
@@ -145,7 +188,8 @@ fn decide(
         candidates.push(PruneCandidate {
             taken: set.manifest.taken,
             verified: set.read_verification().is_some(),
-            complete: set.manifest.is_complete() && !set.manifest.may_be_emptied(),
+            complete: set.manifest.is_complete(),
+            doubtful: set.manifest.may_be_emptied(),
             revision: set.manifest.revision(),
             hosts: archives.map(|archive| archive.node.clone()).collect(),
             missing_hosts: missing.map(|missing| missing.node.clone()).collect(),
