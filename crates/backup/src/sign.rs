@@ -141,15 +141,10 @@ impl SetSigner {
         let Some(signature) = signature else {
             return Ok(Some(SignatureDoubt::Unsigned));
         };
-        let Ok(signature) = SshSig::from_pem(signature) else {
+        let Some(signer) = find_signer(manifest, signature) else {
             return Ok(Some(SignatureDoubt::Wrong));
         };
-        let key = PublicKey::from(signature.public_key().clone());
-        if key.verify(NAMESPACE, manifest, &signature).is_err() {
-            return Ok(Some(SignatureDoubt::Wrong));
-        }
 
-        let signer = key.fingerprint(HashAlg::Sha256).to_string();
         let is_own = self.dir.join(KEY).exists() && self.fingerprint()? == signer;
         let known = is_own
             || trusted.contains(&signer)
@@ -276,6 +271,14 @@ impl SignatureDoubt {
 pub fn is_fingerprint(text: &str) -> bool {
     text.strip_prefix("SHA256:")
         .is_some_and(|sum| sum.len() == 43 && !sum.contains(char::is_whitespace))
+}
+
+/// Returns the fingerprint of the key that has signed `content`, or `None` if `signature` is not of it.
+pub(super) fn find_signer(content: &[u8], signature: &[u8]) -> Option<String> {
+    let signature = SshSig::from_pem(signature).ok()?;
+    let key = PublicKey::from(signature.public_key().clone());
+    key.verify(NAMESPACE, content, &signature).ok()?;
+    Some(key.fingerprint(HashAlg::Sha256).to_string())
 }
 
 /// Returns the name of the signature file for `file`.

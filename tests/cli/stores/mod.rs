@@ -261,6 +261,15 @@ fn a_drill_names_and_repairs_the_damaged_copy_in_a_store() {
         here.says(&["drill", name], 2, &["is DAMAGED", file, "was repaired"]);
         assert_eq!(fs::read(&stored).expect("read"), intact);
     }
+
+    let stored = store.path().join(name);
+    fs::write(stored.join("manifest.json"), "{}").expect("written");
+    here.says(&["drill", name], 2, &["differs", "was repaired"]);
+    for file in ["manifest.json", "manifest.json.sig"] {
+        fs::remove_file(stored.join(file)).expect("removed");
+        here.says(&["drill", name], 2, &["is missing", "was repaired"]);
+        assert!(stored.join(file).exists());
+    }
 }
 
 #[test]

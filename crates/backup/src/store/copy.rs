@@ -102,6 +102,7 @@ pub async fn copy(
     let signature = sign::signature_file(MANIFEST);
     if copied != CopyOutcome::New && !stored_files.iter().any(|object| object.file == signature) {
         upload_signature(store, name, MANIFEST, &text, signer).await?;
+        copied = CopyOutcome::Mended;
     }
     // The store may have the only verification. Just a failed drill takes that away.
     if set.read_verification().is_some() {
@@ -110,8 +111,8 @@ pub async fn copy(
     Ok(copied)
 }
 
-/// Returns true if the store has the manifest `text`, and false if its own is missing or no JSON.
-/// Refuses any other.
+/// Returns true if the store has the manifest `text`, and false if its own is missing or damaged.
+/// Refuses that of another set.
 async fn has_manifest(
     store: &dyn BackupStore,
     name: &str,
@@ -125,6 +126,14 @@ async fn has_manifest(
     let stored = stored.map_err(BackupError::store(store))?;
     if stored == text || serde_json::from_slice::<IgnoredAny>(&stored).is_err() {
         return Ok(stored == text);
+    }
+
+    // The store's signature is that of the manifest which it once had.
+    let signature = read_small_file(store, name, &sign::signature_file(MANIFEST)).await;
+    if let Ok(signature) = signature
+        && sign::find_signer(text, &signature).is_some()
+    {
+        return Ok(false);
     }
     Err(BackupError::Refused {
         message: format!(

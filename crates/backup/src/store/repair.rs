@@ -3,14 +3,13 @@
 
 use super::copy::{OnDisk, copy};
 use super::remote_sets::{
-    check, contains, download_file, download_manifest, download_verification, find_damaged,
-    manifest,
+    check, download_file, download_manifest, download_verification, find_damaged, manifest,
 };
 use super::{BackupStore, DirectoryStore};
 use crate::backup_set::{BackupSet, MANIFEST, UnpackDirectory, load};
 use crate::error::BackupError;
 use crate::set_directory::SetDirectory;
-use crate::verification;
+use crate::{sign, verification};
 use futures::future::join_all;
 use kopsrun_journal::EventSink;
 use kopsrun_safe_types::foreign::JoinName;
@@ -102,8 +101,15 @@ async fn describe_damage(
     store: &dyn BackupStore,
 ) -> Result<Option<String>, BackupError> {
     let name = &set.manifest.set;
-    if !contains(store, name).await? {
+    let files = store.list(Some(name)).await;
+    let files = files.map_err(BackupError::store(store))?;
+    if files.is_empty() {
         return Ok(None);
+    }
+    for file in [MANIFEST.to_owned(), sign::signature_file(MANIFEST)] {
+        if files.iter().all(|object| object.file != file) {
+            return Ok(Some(format!("{file} is missing")));
+        }
     }
 
     let path = set.dir.join(MANIFEST);
