@@ -7,8 +7,9 @@ use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::stderr_progress::StderrProgress;
+use crate::journal::EventSink;
 use crate::step_engine::hint::suggest_command;
-use crate::tools::backup::snapshot;
+use crate::tools::backup::{snapshot, store_copies};
 use clap::Args;
 use std::path::PathBuf;
 
@@ -18,8 +19,8 @@ Examples:
 
 The file is copied and checked. The age of the backup set is taken from the
 Kubernetes leases in the snapshot, or else from the file. The set has no
-certificates and is not copied to stores. It is encrypted unless you give
---plain.";
+certificates. It is encrypted unless you give --plain, and is copied to the
+stores.";
 
 /// Import a file from `etcdctl snapshot save` as a backup set
 #[derive(Debug, Args)]
@@ -38,7 +39,18 @@ pub(super) fn run(args: &ImportSnapshotArgs, context: &CommandContext) -> Result
     let key = args.encryption.choose_key(&args.operation, context)?;
     let seal = key.encryption(&StderrProgress)?;
     let set = block_on(context, async {
-        Ok(snapshot::import(&site, context.path(&args.file), seal).await?)
+        let set = snapshot::import(&site, context.path(&args.file), seal).await?;
+        let is_plain = set.manifest.encryption().is_none();
+        let places = site.places();
+        let copies = store_copies::copy(&places, &set, is_plain, &StderrProgress, &context.cancel);
+        for why in copies.await.into_iter().filter_map(|(_, copy)| copy.err()) {
+            let text = format!(
+                "the set was NOT COPIED, and the next backup tries again: {}",
+                why.message
+            );
+            StderrProgress.warn(None, text);
+        }
+        Ok(set)
     })?;
 
     let name = &set.manifest.set;

@@ -172,6 +172,8 @@ async fn finish(
             }
         }
         Err(error) => {
+            // A backup fails in a disaster, and just then the earlier sets must reach the stores.
+            store_copies::catch_up_all(places, record, &context.cancel).await;
             next.clone_from(&error.hints);
             let (end, exit_code) = run_record::classify_failure(error);
             (end, exit_code, error.message.clone())

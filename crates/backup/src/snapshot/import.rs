@@ -10,6 +10,7 @@ use crate::{BackupError, BackupSet, ClusterFingerprint, SetEncryption};
 use jiff::Timestamp;
 use kopsrun_cluster::etcd::{kube_object, wal::WalIdentity};
 use kopsrun_safe_types::foreign::FileName;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
 
@@ -17,14 +18,14 @@ use std::path::Path;
 /// leader lease in the snapshot, or the file's modification time if that is earlier or there is no
 /// lease.
 ///
-/// A snapshot doesn't contain its cluster id. The id is taken from one of `disks` whose member is in the snapshot.
+/// A snapshot doesn't contain its cluster id and CAs. They are taken from one of `disks` whose member is in the snapshot.
 ///
 /// # Errors
 /// The file is not a valid snapshot, or the set can't be written.
 pub fn import(
     root: &SetDirectory,
     file: &Path,
-    disks: &[WalIdentity],
+    disks: &[(WalIdentity, ClusterFingerprint)],
     seal: &SetEncryption,
 ) -> Result<BackupSet, BackupError> {
     let mut from = File::open(file).map_err(BackupError::io(file))?;
@@ -55,10 +56,10 @@ pub fn import(
     let listed = &checked.cluster.members;
     let disk = disks
         .iter()
-        .find(|disk| listed.iter().any(|member| member.id == disk.member));
+        .find(|(disk, _)| listed.iter().any(|member| member.id == disk.member));
     let cluster_id = disk.map_or_else(
         || "unknown".to_owned(),
-        |disk| format!("{:x}", disk.cluster),
+        |(disk, _)| format!("{:x}", disk.cluster),
     );
 
     let members = listed.iter().map(|member| MemberThen {
@@ -85,10 +86,16 @@ pub fn import(
         hash_kv: None,
         comparison: None,
         witness: None,
-        is_unchecked: false,
+        is_unchecked: true,
     };
 
+    // After a rotation, it is unknown which CAs the cluster had at the time of the snapshot.
+    let authorities = match disk {
+        Some((_, print)) if print.ca_history.is_empty() => print.authorities.clone(),
+        _ => BTreeMap::new(),
+    };
     let cluster = ClusterFingerprint {
+        authorities,
         etcd_cluster_id: cluster_id,
         kube_system_uid,
         ..ClusterFingerprint::default()

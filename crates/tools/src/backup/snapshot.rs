@@ -35,8 +35,11 @@ pub async fn import(
     seal: SetEncryption,
 ) -> Result<BackupSet, OperationError> {
     let remotes = status::remotes(site).await;
-    let members = join_all(remotes.iter().map(stored_data::read_identity)).await;
-    let disks: Vec<_> = members.into_iter().flatten().flatten().collect();
+    let disks = remotes.iter().map(async |remote| {
+        let identity = stored_data::read_identity(remote).await.ok()??;
+        Some((identity, cluster_identity::read_disk(remote).await))
+    });
+    let disks: Vec<_> = join_all(disks).await.into_iter().flatten().collect();
 
     let root = site.backups.clone();
     let imported =

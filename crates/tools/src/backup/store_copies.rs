@@ -89,6 +89,17 @@ pub async fn catch_up(cx: &RunContext) {
     until_stopped(&cx.stop, join_all(copies.collect::<Vec<_>>())).await;
 }
 
+/// Copies the sets that the stores have missed. A failure is only a warning.
+pub async fn catch_up_all(
+    places: &BackupLocations,
+    sink: &dyn EventSink,
+    stop: &CancellationToken,
+) {
+    let stores = places.stores.iter();
+    let copies = stores.map(|store| catch_up_store(places, store.as_ref(), sink));
+    until_stopped(stop, join_all(copies)).await;
+}
+
 async fn catch_up_store(places: &BackupLocations, store: &dyn BackupStore, sink: &dyn EventSink) {
     let notes = UncopiedSets::new(&places.here, store.name());
     let copy_all = async {
