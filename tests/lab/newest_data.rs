@@ -47,7 +47,7 @@ fn fenced_members_that_come_back_dont_displace_the_recovered_data() {
     lab.sh("node1", STOP);
     lab.kopsrun(&["backup", "create"]).says(2, &["OLDER DATA"]);
     let status = lab.kopsrun(&["status"]).text();
-    assert!(status.contains("OLDER DATA than backup set"), "{status}");
+    assert!(status.contains("OLDER DATA than the restored"), "{status}");
     let replace = ["replace-node", "node1", "--plan"];
     lab.kopsrun(&replace)
         .says(5, &["node1 has NEWER data", "recover --from node1"]);
@@ -66,6 +66,36 @@ fn fenced_members_that_come_back_dont_displace_the_recovered_data() {
         lab.succeed(&["replace-node", host, "--discard-data", "--yes"]);
         assert_eq!(read_key(&lab, host, "a"), "after");
     }
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn old_members_are_noticed_while_the_recovered_one_is_down() {
+    let lab = TestLab::with_etcd("oldside", "35");
+    let store = tempfile::tempdir().expect("a directory");
+    let stores = format!("kopsrun_stores: [{}]", store.path().display());
+    lab.write("group_vars/all.yml", &stores);
+    lab.etcdctl("node1", &["put", "a", "before"]);
+    for host in ["node2", "node3"] {
+        lab.sh(host, &format!("{STOP}; systemctl stop ssh"));
+    }
+    lab.kopsrun(&["recover", "--yes", "--fenced", "node2", "--fenced", "node3"]);
+
+    lab.run(&["replace", "node1"]);
+    lab.trust_present_keys();
+    for host in ["node2", "node3"] {
+        lab.sh(host, &format!("systemctl start ssh; {START}"));
+    }
+    wait_until_serving(&lab, "node2");
+    lab.kopsrun(&["replace-node", "node1", "--plan"])
+        .says(0, &["LOST: what the cluster had before", "OLDER DATA"]);
+
+    // The sets of the recovery have only node1's address, and another cluster ID.
+    fs::remove_dir_all(lab.state().join("backups")).expect("removed");
+    lab.kopsrun(&["status"]).says(2, &["OLDER DATA"]);
+    lab.kopsrun(&["backup", "create"]).says(2, &["OLDER DATA"]);
+    lab.kopsrun(&["recover", "--plan"])
+        .says(5, &["from older data", "stop etcd on node2, node3"]);
 }
 
 #[test]
@@ -91,6 +121,7 @@ fn an_emptied_member_is_noticed_after_its_revision_has_passed_the_old_one() {
     fs::remove_dir_all(lab.state().join("backups")).expect("removed");
     lab.kopsrun(&["backup", "create", &store])
         .says(2, &["OTHER DATA"]);
+    lab.kopsrun(&["status", &store]).says(2, &["OTHER DATA"]);
 
     // While the store is down it can't know, and the set that it takes must not end the alarm.
     let away = folder.path().with_extension("away");
@@ -153,12 +184,12 @@ fn a_controller_that_has_missed_a_restore_takes_the_later_set() {
     lab.succeed(&["restore", "etcd", &set, "--rollback", "--yes"]);
     lab.etcdctl("node1", &["put", "a", "new"]);
     lab.succeed(&["backup", "create", "--only", "etcd", "--drill"]);
-    let later = crate::disasters::newest_set(&lab);
 
     fs::write(&memory, before).expect("written");
     for host in ["node1", "node2", "node3"] {
         lab.sh(host, LOSE);
     }
-    lab.kopsrun(&["recover", "--yes"]).says(0, &[&later]);
+    lab.kopsrun(&["recover", "--yes"])
+        .says(0, &["restore etcd etcd-"]);
     assert_eq!(read_key(&lab, "node1", "a"), "new");
 }

@@ -253,9 +253,14 @@ pub async fn of_live(
 /// Returns the state of the live cluster, without what the controller remembers of it.
 pub(crate) async fn read_live_cluster(etcd: &EtcdCluster, view: &ClusterView) -> KnownCluster {
     let status = || view.members.iter().filter_map(|s| s.status.as_ref());
+    // A member that is down may be the only one that a restore has kept.
+    let mut fingerprint = live(etcd, view.cluster_id).await;
+    let members = view.members.iter();
+    (fingerprint.peer_urls).extend(members.flat_map(|seen| seen.member.peer_urls.clone()));
+
     KnownCluster {
         at: Timestamp::now(),
-        fingerprint: live(etcd, view.cluster_id).await,
+        fingerprint,
         earlier: BTreeSet::new(),
         revision: view.revision(),
         raft_index: status().map(|s| s.raft_index).max().unwrap_or_default(),

@@ -2,6 +2,7 @@
 
 use super::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use kopsrun_backup::{ClusterFingerprint, KnownCluster};
+use kopsrun_facts::backup_catalog::{self, HistoryCheck};
 use kopsrun_facts::cluster_identity;
 use kopsrun_journal::RunSummary;
 use kopsrun_step_engine::cluster_site::ClusterSite;
@@ -40,9 +41,24 @@ impl ClusterState {
     pub fn last_seen_cluster(&self, site: &ClusterSite) -> PlanResult<Option<&KnownCluster>> {
         let disks = self.disk_fingerprints(site)?;
         self.observe(&["last_seen_cluster"], async move |reader| {
-            kopsrun_facts::backup_catalog::find_last_seen(&reader.site, &disks).await
+            backup_catalog::find_last_seen(&reader.site, &disks).await
         })
         .map(Option::as_ref)
+    }
+
+    /// Says how the running etcd has lost the cluster's data. Returns `None` if nothing shows that, if
+    /// etcd has no quorum, and in a recording.
+    pub fn lost_data(&self, check: HistoryCheck) -> PlanResult<Option<&str>> {
+        let view = self.etcd()?;
+        if self.is_recorded() || view.stale {
+            return Ok(None);
+        }
+        let view = view.clone();
+        self.observe_secret(&["lost_data", &format!("{check:?}")], async move |reader| {
+            backup_catalog::describe_lost_data(&reader.site, reader.etcd().await?, &view, check)
+                .await
+        })
+        .map(Option::as_deref)
     }
 
     /// Returns the UID of the namespace kube-system in the running etcd, or `None` if etcd has no

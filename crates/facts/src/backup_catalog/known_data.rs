@@ -1,5 +1,5 @@
-//! Refuses the backup of an etcd that has lost the cluster's data. That backup would become the newest
-//! set, and `recover` would no longer notice the loss.
+//! Finds out whether the running etcd has lost the cluster's data. Its backup is refused: that would
+//! become the newest set, and `recover` would no longer notice the loss.
 
 use super::last_seen::compare_with_sets;
 use crate::cluster_identity::{has_lost_data, is_replaced, last_seen, read_live_cluster};
@@ -9,7 +9,7 @@ use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::suggest_command;
 
-/// The knowledge with which the running etcd is compared before a backup.
+/// The knowledge with which the running etcd is compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HistoryCheck {
     /// The controller's record, and the sets in all locations.
@@ -35,6 +35,40 @@ pub async fn check_known_data(
         return Ok(now);
     }
 
+    let Some(loss) = compare_data(site, etcd, view, &mut now, check).await? else {
+        return Ok(now);
+    };
+
+    let purpose = "only if you want to keep the running cluster instead of the old one";
+    let keep =
+        suggest_command(purpose, "kopsrun backup create").words("--skip-check=cluster-identity");
+    Err(OperationError::new(format!("{loss}. No backup is taken"))
+        .hint(suggest_command(
+            "get the cluster's data back",
+            "kopsrun recover",
+        ))
+        .hint(keep))
+}
+
+/// Says how the running etcd has lost the known data, or returns `None` if nothing shows that it has.
+pub async fn describe_lost_data(
+    site: &ClusterSite,
+    etcd: &EtcdCluster,
+    view: &ClusterView,
+    check: HistoryCheck,
+) -> Result<Option<String>, OperationError> {
+    let mut now = read_live_cluster(etcd, view).await;
+    compare_data(site, etcd, view, &mut now, check).await
+}
+
+/// Does the work of [`describe_lost_data`], and notes in `now` whether a store was left out.
+async fn compare_data(
+    site: &ClusterSite,
+    etcd: &EtcdCluster,
+    view: &ClusterView,
+    now: &mut KnownCluster,
+    check: HistoryCheck,
+) -> Result<Option<String>, OperationError> {
     let mut places = site.places();
     if check == HistoryCheck::OnController {
         now.is_unchecked = !places.stores.is_empty();
@@ -47,34 +81,22 @@ pub async fn check_known_data(
     let (before, store_failures) = compare_with_sets(own, &places, &prints).await?;
     now.is_unchecked |= !store_failures.is_empty();
     let Some(before) = before else {
-        return Ok(now);
+        return Ok(None);
     };
 
     // Another controller may have taken a set since `view` was read.
     if before.revision > now.revision && !view.stale {
         now.revision = etcd.revision().await.unwrap_or(now.revision);
     }
-    if has_lost_data(etcd, &before, &now, view).await {
-        return Err(refuse_lost_data(&before, &now));
+    if is_replaced(&before, now) {
+        return Ok(Some(format!(
+            "this etcd was replaced by a restore, and has OLDER DATA than the restored one: revision {} against {}. Its old members may have come back",
+            now.revision, before.revision
+        )));
     }
-    Ok(now)
-}
-
-fn refuse_lost_data(before: &KnownCluster, now: &KnownCluster) -> OperationError {
-    let why = if is_replaced(before, now) {
-        "this etcd was replaced by a restore, and has OLDER DATA than the restored one: its old members may have come back. No backup is taken"
-    } else {
-        "the cluster has its old CAs, but OTHER DATA: etcd may have lost its disk and started empty. No backup is taken"
-    };
-    let purpose = "only if you want to keep the running cluster instead of the old one";
-    let keep =
-        suggest_command(purpose, "kopsrun backup create").words("--skip-check=cluster-identity");
-    OperationError::new(why)
-        .hint(suggest_command(
-            "get the cluster's data back",
-            "kopsrun recover",
-        ))
-        .hint(keep)
+    let loss = "the cluster has its old CAs, but OTHER DATA: etcd may have lost its disk and started empty";
+    let has_lost = has_lost_data(etcd, &before, now, view).await;
+    Ok(has_lost.then(|| loss.to_owned()))
 }
 
 /// Deletes the controller's records because of which the next backup would be refused.

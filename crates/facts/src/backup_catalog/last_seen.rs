@@ -3,10 +3,11 @@
 
 use super::{ListedSet, SetCatalog, list_locations};
 use crate::cluster_identity::{self, find_fingerprint};
+use crate::urls::{host_and_port, url_host};
 use kopsrun_backup::store::ListingDepth;
 use kopsrun_backup::{BackupSet, ClusterFingerprint, KnownCluster};
-use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::{BackupLocations, ClusterSite};
+use kopsrun_step_engine::{OperationError, groups};
 
 /// Returns the last known state of the cluster on these `disks`, or `None` if no set that can be read
 /// shows it. A caller that needs to know asks the catalogue for the stores that have failed.
@@ -15,7 +16,25 @@ pub async fn find_last_seen(
     disks: &[ClusterFingerprint],
 ) -> Result<Option<KnownCluster>, OperationError> {
     let own = cluster_identity::last_seen(site, disks)?;
-    Ok(compare_with_sets(own, &site.places(), disks).await?.0)
+    let disks: Vec<_> = (disks.iter().map(|disk| add_other_hosts(site, disk))).collect();
+    Ok(compare_with_sets(own, &site.places(), &disks).await?.0)
+}
+
+/// Adds the peer URLs that the inventory's other etcd hosts would have. A host that is down may be the
+/// only one that a restore has kept.
+fn add_other_hosts(site: &ClusterSite, disk: &ClusterFingerprint) -> ClusterFingerprint {
+    let mut print = disk.clone();
+    for url in &disk.peer_urls {
+        let Some(((scheme, _), (_, port))) = url.split_once("://").zip(host_and_port(url)) else {
+            continue;
+        };
+        for host in groups::etcd_hosts(site) {
+            let addresses = site.addresses(&host).for_etcd().into_iter();
+            let urls = addresses.map(|address| format!("{scheme}://{}:{port}", url_host(&address)));
+            print.peer_urls.extend(urls);
+        }
+    }
+    print
 }
 
 /// Returns the controller's `own` record, or the state of the latest set of these `disks` if that
@@ -47,7 +66,7 @@ impl SetCatalog {
     /// Returns the set that was taken last of the machines with these fingerprints, whatever data they
     /// had. So an operator's consent to other data ends the alarm on all controllers. An unchecked set
     /// counts only if it evidently continues the last checked one.
-    pub fn find_latest_of(&self, prints: &[ClusterFingerprint]) -> Option<&ListedSet> {
+    fn find_latest_of(&self, prints: &[ClusterFingerprint]) -> Option<&ListedSet> {
         let is_of_machines = |set: &&ListedSet| {
             let mut prints = prints.iter();
             prints.any(|print| print.has_same_machines(&set.cluster))

@@ -6,7 +6,7 @@ mod last_seen;
 mod locations;
 mod newer_data;
 
-pub use known_data::{HistoryCheck, check_known_data};
+pub use known_data::{HistoryCheck, check_known_data, describe_lost_data};
 pub use last_seen::find_last_seen;
 pub use locations::{
     LocationListing, SetCopies, find_damage, find_set, list_locations, merge_listings,

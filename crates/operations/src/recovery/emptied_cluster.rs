@@ -92,7 +92,9 @@ impl DisasterFacts<'_> {
     fn choose_before_loss<'s>(&self, sets: &[&'s ListedSet]) -> Option<&'s ListedSet> {
         let mut sets = sets.to_vec();
         sets.retain(|set| {
-            !set.is_unchecked || self.known.is_none_or(|known| set.taken <= known.at)
+            !set.is_unchecked
+                || set.cluster.kube_system_uid.is_some()
+                || self.known.is_none_or(|known| set.taken <= known.at)
         });
         choose_verified_data(&sets)
     }

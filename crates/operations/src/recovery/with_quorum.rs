@@ -9,6 +9,7 @@ use kopsrun_facts::etcd::member_host::RestoreHost;
 use kopsrun_facts::etcd::{host_members, status};
 use kopsrun_state::{PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
+use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationError, groups};
 use kopsrun_steps::update_apiservers;
 
@@ -79,6 +80,12 @@ impl DisasterFacts<'_> {
         }
     }
 
+    fn list_serving_hosts(&self, view: &ClusterView) -> Vec<&String> {
+        let data = self.data.iter();
+        let serving = data.filter(|(_, identity)| identity.cluster == view.cluster_id);
+        serving.map(|(host, _)| &host.name).collect()
+    }
+
     /// Checks that the running etcd is the cluster that the disks and the controller know.
     fn check_running_cluster(&self, view: &ClusterView, revision: i64) -> PlanResult<()> {
         self.check_kube_system()?;
@@ -90,7 +97,10 @@ impl DisasterFacts<'_> {
                 "the running etcd has restarted empty or from older data: it is at revision {revision}, but the cluster had reached {}",
                 seen.revision
             ))
-            .hint("stop that etcd and move its data directory aside, then run this command again").into());
+            .hint(format!(
+                "stop etcd on {} and move its data directory aside, then run this command again",
+                list_some(self.list_serving_hosts(view))
+            )).into());
         }
 
         if let Some((host, identity)) = self

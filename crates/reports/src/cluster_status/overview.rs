@@ -7,7 +7,7 @@ use super::{
 use crate::finding::DoctorFinding;
 use kopsrun_cluster::kube::{Node, cordoned_by, kubelet_version, labels, ready, taints};
 use kopsrun_facts::api_route::{self, NodeRoute};
-use kopsrun_facts::backup_catalog::{ListedSet, SetCatalog};
+use kopsrun_facts::backup_catalog::{HistoryCheck, ListedSet, SetCatalog};
 use kopsrun_facts::certs::list_certs::{
     CertificateLine, CertificateListing, CertificateState, EXPIRY_WARNING_PERIOD, ExpiryLimits,
 };
@@ -299,19 +299,11 @@ fn find_newest_backup(state: &ClusterState) -> PlanResult<Option<BackupOverview>
     Ok(summarize_sets(&sets))
 }
 
-/// Returns a finding if the running etcd is behind the latest backup set of its machines.
+/// Returns a finding if the running etcd has lost data that the cluster had.
 pub(crate) fn find_older_data(state: &ClusterState) -> PlanResult<Option<DoctorFinding>> {
-    let find = || -> PlanResult<Option<DoctorFinding>> {
-        let prints = state
-            .expected_cluster()?
-            .map(|live| live.fingerprint.clone());
-        let Some(latest) = state.newest_sets()?.find_latest_of(prints.as_slice()) else {
-            return Ok(None);
-        };
-        Ok(problems::check_history(latest, &state.etcd_status()?))
-    };
     // Each part that can't be read has a finding of its own.
-    Ok(find().attempt()?.unwrap_or_default())
+    let loss = state.lost_data(HistoryCheck::Everywhere).attempt()?;
+    Ok(loss.unwrap_or_default().map(problems::describe_lost_data))
 }
 
 /// Summarises `sets`, which are ordered from oldest to newest. Returns `None` if there are none.

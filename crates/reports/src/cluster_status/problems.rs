@@ -4,7 +4,6 @@ use super::{KubernetesOverview, NodeLine, QUORUM_LOST, api_hosts};
 use crate::finding::FindingSeverity::{Bad, Warning};
 use crate::finding::{DoctorFinding, FindingCheck};
 use kopsrun_cluster::common_cause::{CommonCause, MAX_NAMED_HOSTS};
-use kopsrun_facts::backup_catalog::ListedSet;
 use kopsrun_facts::certs::list_certs::{self, CertificateListing};
 use kopsrun_facts::certs::rotation;
 use kopsrun_facts::controllers;
@@ -173,25 +172,13 @@ pub(super) fn check_etcd(status: &EtcdStatus) -> Vec<DoctorFinding> {
     findings
 }
 
-/// Returns a finding if the `latest` set of these machines is from a restore that the running etcd lacks.
-pub(super) fn check_history(latest: &ListedSet, etcd: &EtcdStatus) -> Option<DoctorFinding> {
-    let view = &etcd.view;
-    let is_other = latest.cluster_id != format!("{:x}", view.cluster_id);
-    if !is_other || !(1..latest.revision).contains(&view.revision()) {
-        return None;
-    }
-
-    let message = format!(
-        "etcd: it runs with OLDER DATA than backup set {}: revision {} against {}",
-        latest.name,
-        view.revision(),
-        latest.revision
-    );
+pub(super) fn describe_lost_data(loss: &str) -> DoctorFinding {
     let advice = suggest_command(
         "see how to get the newer data back",
         "kopsrun recover --plan",
     );
-    Some(FindingCheck::Etcd.on_cluster(Bad, message).advise(advice))
+    let finding = FindingCheck::Etcd.on_cluster(Bad, format!("etcd: {loss}"));
+    finding.advise(advice)
 }
 
 /// `unreadable` says which of the backup sets and the scheduled jobs can't be read.

@@ -9,10 +9,12 @@ use super::{MemberFindings, MembershipRequest, title};
 use crate::host_key;
 use crate::update_apiservers::UpdateApiServers;
 use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
+use kopsrun_facts::backup_catalog::HistoryCheck;
 use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::etcd::etcd_service::describe_other_instances;
 use kopsrun_facts::etcd::{events, status};
 use kopsrun_state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::{OperationError, RunContext};
 
 /// Returns everything that the steps of the change need, or the reasons to refuse it.
@@ -61,6 +63,13 @@ pub fn decide(
         main.plan.notes.push(note);
     }
     let mut notes = Vec::new();
+    if !state.is_for_report()
+        && let Ok(Some(loss)) = state.lost_data(HistoryCheck::OnController).attempt()?
+    {
+        let text =
+            format!("what the cluster had before, because {loss}; to get it back: kopsrun recover");
+        notes.push(PlanImpact::Lost.describe(text));
+    }
     let has_kubernetes = kubernetes?.unwrap_or_else(|why| {
         notes.push(describe_skipped_kubernetes(request, &why));
         false
