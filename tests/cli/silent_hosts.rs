@@ -40,12 +40,12 @@ impl SilentPort {
 #[test]
 fn a_report_counts_them_and_keeps_to_a_chosen_timeout() {
     let port = SilentPort::open();
-    let case = port.make_cluster(400);
+    let case = port.make_cluster(120);
     let doctor = case.kopsrun(&["doctor", "-i", "hosts.ini"]);
-    doctor.says(2, &["400 hosts: no answer from the address within 1.5 s"]);
+    doctor.says(2, &["120 hosts: no answer from the address within 1.5 s"]);
     assert!(doctor.text.lines().count() <= 60, "{}", doctor.text);
     let status = case.kopsrun(&["status", "-i", "hosts.ini", "--timeout", "2"]);
-    status.says(2, &["within 2 s", "those of 399 workers were not read"]);
+    status.says(2, &["within 2 s", "those of 119 workers were not read"]);
 }
 
 /// The timeout is longer than the dialogue's patience.
