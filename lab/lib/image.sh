@@ -87,6 +87,7 @@ shape_image() {
   SYSTEMD_LOG_LEVEL=err chroot "$root" systemctl -q add-wants sysinit.target machine.service
   # How apt of this machine was told to behave holds in hosts too; a proxy isn't reachable from them. A block that is opened would swallow the rest.
   grep -hs '^Acquire::' /etc/apt/apt.conf.d/* | grep -Ev 'Gzip|Languages|Proxy|\{' >"$root/etc/apt/apt.conf.d/99lab" || true
+  add_pending_update "$root"
   chroot "$root" useradd -m -s /bin/bash ops
   chroot "$root" useradd -m -s /bin/bash opspw
   printf '%s:%s\n' root "$LAB_PASSWORD" opspw "$LAB_PASSWORD" | chroot "$root" chpasswd
@@ -96,4 +97,19 @@ shape_image() {
   # kopsrun needs no Python on hosts; a lab without any proves it.
   python=$(find "$root" -xdev -name 'python3*' -path '*/bin/*' -print -quit)
   [ -z "$python" ] || die "a package brought Python into the image: $python"
+}
+
+# A machine in use nearly always has an update that nobody has installed yet. Debian's mirror may have none for a new image.
+add_pending_update() { # root
+  local source=$1/srv/pending package=$1/tmp/pending version
+  mkdir -p "$source" "$package/DEBIAN"
+  for version in 1 2; do
+    printf 'Package: lab-pending\nVersion: %s\nArchitecture: all\nMaintainer: lab\nDescription: lab\n' $version >"$package/DEBIAN/control"
+    dpkg-deb -Znone --build "$package" "$source/pending.deb" >/dev/null
+    [ $version = 2 ] || chroot "$1" dpkg -i /srv/pending/pending.deb >/dev/null
+  done
+  printf 'Filename: ./pending.deb\nSize: %s\nSHA256: %.64s\n' "$(stat -c %s "$source/pending.deb")" "$(sha256sum <"$source/pending.deb")" |
+    cat "$package/DEBIAN/control" - >"$source/Packages"
+  rm -r "$package"
+  echo 'deb [trusted=yes] file:/srv/pending ./' >>"$1/etc/apt/sources.list"
 }

@@ -10,6 +10,8 @@ use std::process::Command;
 /// The controller's files that a chapter may change. They are put back after it.
 const INVENTORY_FILES: [&str; 4] = ["inventory.yml", "group_vars", "host_vars", ".ssh"];
 const SAVED_INVENTORY: &str = "first-inventory";
+/// Each host of the lab has an update of this package. The chapters of `patch` bring other sources.
+const PENDING_VERSION: &str = "dpkg-query -Wf '${Version}' lab-pending";
 
 /// Returns the chapter that calls this function, and takes so many seconds on two cores.
 macro_rules! chapter {
@@ -115,6 +117,10 @@ impl SharedCluster {
             Some(end) => end,
             None => (self.cluster.control_planes(), &first[..]),
         };
+        for node in nodes {
+            let version = self.cluster.0.sh(node, PENDING_VERSION);
+            assert_eq!(version, "1", "{node} got an update that nobody asked for");
+        }
         self.cluster.0.provide_idle_image(nodes);
         ClusterCheck::new(&self.cluster, control_planes, nodes)
             .with_known_fault(STORED_LEARNER)
