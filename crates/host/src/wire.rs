@@ -4,7 +4,7 @@
 //! read) is skipped. Then frames: kind (1 byte), length of the body (4 bytes, big endian), body. Both sides are always
 //! the same build (the agent's path holds its hash), so there is no negotiation of versions.
 //!
-//! Data is sent on credit: a sender starts with [`WINDOW`] bytes per transfer and gets more by [`Control::More`], so
+//! Data is sent on credit: a sender starts with [`WINDOW`] bytes per transfer and gets more by [`ControlMessage::More`], so
 //! that a slow task never holds up the others which share the channel.
 
 use crate::{ModuleOutcome, ModuleTask};

@@ -1,5 +1,5 @@
 //! Runs plays: hosts, batches, loops, handlers, delegation, facts. Knows nothing of terminals: what happens goes to a
-//! [`journal::EventSink`](kopsrun_journal::Sink) as events.
+//! [`journal::EventSink`](kopsrun_journal::EventSink) as events.
 //!
 //! ```
 //! use kopsrun_language::inventory::Inventory;

@@ -175,7 +175,7 @@ struct PreparedPlaybook {
     warnings: Vec<Diagnostic>,
 }
 
-/// Fails with what a run would refuse before its first connection. Unlike [`crate::list`], it checks templates too.
+/// Fails with what a run would refuse before its first connection. Unlike [`crate::list()`], it checks templates too.
 /// It also fails for vaulted data that the playbooks name and no secret decrypts, which a run finds only when it gets there.
 pub fn check(request: &PlaybookRequest) -> Result<(), PlayError> {
     read(request, &extra_vars(request)).map_err(PlayError::Refused)?;

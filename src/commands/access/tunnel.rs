@@ -25,6 +25,7 @@ time, so the tunnel survives the failure of some of them. Press Ctrl-C to stop."
 #[command(after_help = TUNNEL)]
 pub(crate) struct TunnelArgs {
     /// Target: api, etcd, service/NAME[:PORT], or HOST:PORT as the control plane sees it
+    #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
     #[arg(value_name = "TARGET")]
     end: TunnelTarget,
     /// Namespace of the Service [default: default]

@@ -111,7 +111,7 @@ fn add_units(text: &str, services: &mut Map<String, Value>) {
     }
 }
 
-/// Lines of FILE STATE [PRESET]. Returns the services that have a file and aren't loaded.
+/// Lines of `FILE STATE [PRESET]`. Returns the services that have a file and aren't loaded.
 fn add_files(text: &str, services: &mut Map<String, Value>) -> Vec<String> {
     let mut others = Vec::new();
     for line in text.lines() {

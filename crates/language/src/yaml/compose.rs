@@ -69,7 +69,7 @@ pub fn with_last_line_ended(text: &str) -> Cow<'_, str> {
 }
 
 impl<'a> NodeComposer<'a> {
-    /// `input` is `text`, or what [`ended`] makes of it.
+    /// `input` is `text`, or what [`with_last_line_ended`] makes of it.
     pub fn new(
         text: &'a str,
         input: &'a mut &'a [u8],

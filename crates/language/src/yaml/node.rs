@@ -15,7 +15,7 @@ pub struct YamlNode {
     /// First character of the value; of a block scalar its indicator (`|` or `>`); of an aliased node the anchor's
     /// value, where it was written.
     pub place: SourceLocation,
-    /// A tag that was written and that carries a meaning of its own (`!vault`, `!unsafe`), or [`Node::TIMESTAMP`] for
+    /// A tag that was written and that carries a meaning of its own (`!vault`, `!unsafe`), or [`Self::TIMESTAMP`] for
     /// a date, which is kept as text.
     pub tag: Option<Arc<str>>,
     pub kind: YamlNodeKind,

@@ -280,7 +280,7 @@ pub async fn verify_copies(
             Ok(damaged) => copies.push((store, set, damaged)),
             // The closer check of the controller's copy names the file.
             Err(_) if store.is_none() => {
-                results.push(verify_copy(None, set, Vec::new(), false, keys).await)
+                results.push(verify_copy(None, set, Vec::new(), false, keys).await);
             }
             Err(why) => results.push(Err(OperationError::new(format!(
                 "{}: {why}",
