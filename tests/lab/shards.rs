@@ -122,12 +122,10 @@ fn three_shards_are_one_run_and_one_that_dies_is_replaced_or_told() {
     fleet.gate(&HOSTS, true);
     let others = [fleet.start("1/3", "60s"), fleet.start("2/3", "60s")];
     let first = finish(&mut fleet.command("0/3", "60s"));
+    let [second, third] = others.map(end);
+    assert_eq!(first.code, 0, "{first}\n{second}\n{third}");
     first.says(0, &HOSTS);
-    for (child, (own, not)) in others
-        .into_iter()
-        .zip([("node3", "node2"), ("node2", "node3")])
-    {
-        let ran = end(child);
+    for (ran, own, not) in [(second, "node3", "node2"), (third, "node2", "node3")] {
         ran.says(0, &[own]);
         assert!(!ran.text().contains(not), "{ran}");
     }

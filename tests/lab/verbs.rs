@@ -130,6 +130,10 @@ fn keys_that_cannot_be_used_are_named() {
     let ping = || lab.kopsrun(&["exec", "all", "-m", "ping", "-e", &with]);
     ping().says(4, &["UNREACHABLE", path, "No such file"]);
     generate(&["-N", "a passphrase"]);
+    // As with ssh, a key is decrypted only after the host has accepted its public half.
+    let public = std::fs::read_to_string(key.with_extension("pub")).expect("a public key");
+    let authorize = format!("echo '{}' >>/root/.ssh/authorized_keys", public.trim());
+    lab.sh(lab.host(0), &authorize);
     ping().says(4, &["UNREACHABLE", path, "passphrase"]);
     std::fs::remove_file(&key).expect("removed");
     std::fs::write(&key, "-----BEGIN OPENSSH PRIVATE KEY-----\nnonsense\n").expect("written");

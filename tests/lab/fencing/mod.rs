@@ -246,6 +246,12 @@ pub fn writer_moves_only_when_its_machine_is_off(cluster: &KubeCluster) {
             .arg(lab.state()),
     );
     assert_eq!(search.code, 1, "{search}");
+
+    // The emulators end here, and node6 stays off.
+    for host in ["node1", "node4", "node5"] {
+        declare_fence(lab, host, &Value::Null);
+    }
+    lab.declare(&["node1"], &["node4", "node5"]);
 }
 
 #[test]

@@ -227,6 +227,7 @@ fn apply_keeps_the_node_of_the_last_copy(cluster: &KubeCluster) {
     let left = cluster.kubectl(&["get", "nodes", "-o=jsonpath={.items[*].metadata.name}"]);
     assert_eq!(left, "node1 node5 node6");
     assert!(!cluster.cordoned("node5"));
+    lab.declare(&["node1"], &["node5", "node6"]);
 }
 
 pub fn all_commands_pass_the_same_gate(cluster: &KubeCluster) {
