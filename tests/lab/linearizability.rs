@@ -76,7 +76,7 @@ fn restore_is_noticed(lab: &TestLab) {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn clients_see_one_history_until_a_restore() {
     let lab = &TestLab::with_etcd("history", "34");
     run_case!(members_are_replaced(lab));

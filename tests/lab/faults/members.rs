@@ -101,7 +101,7 @@ fn all_is_well(lab: &TestLab, rounds: usize) {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "make test-long"]
 fn members_come_back_whatever_happens() {
     let (rounds, mut dice) = rounds(8);
     let lab = TestLab::with_etcd_on("faults", "35", Some("400m"));

@@ -31,12 +31,12 @@ pub const GUIDE: Journey = Journey {
     },
     seconds: 30,
     chapters: &[
-        chapter!(kubelet_certificate::expired_one_is_named_and_renewed, 100).with_outage(),
-        chapter!(ordinary::guide::worker_keeps_its_own_flags, 100).with_outage(),
-        chapter!(hostile_cluster::tenant::tenant_holds_up_nothing, 100).with_outage(),
-        chapter!(ordinary::guide::upgrade_needs_only_the_minor_version, 100).with_outage(),
-        chapter!(disasters::only_control_plane_machine_is_lost, 100).with_lost_writes(),
-        chapter!(disasters::only_member_starts_without_its_data, 100).with_lost_writes(),
+        chapter!(kubelet_certificate::expired_one_is_named_and_renewed, 55).with_outage(),
+        chapter!(ordinary::guide::worker_keeps_its_own_flags, 110).with_outage(),
+        chapter!(hostile_cluster::tenant::tenant_holds_up_nothing, 150).with_outage(),
+        chapter!(ordinary::guide::upgrade_needs_only_the_minor_version, 400).with_outage(),
+        chapter!(disasters::only_control_plane_machine_is_lost, 235).with_lost_writes(),
+        chapter!(disasters::only_member_starts_without_its_data, 370).with_lost_writes(),
     ],
 };
 

@@ -28,13 +28,13 @@ pub const STATIC_PODS: Journey = Journey {
     },
     seconds: 45,
     chapters: &[
-        chapter!(tutorial::dead_node_is_replaced_as_its_page_says, 100),
-        chapter!(likeness::worker_gets_a_newer_machine, 100).with_outage(),
-        chapter!(likeness::first_control_plane_gets_a_newer_machine, 100),
-        chapter!(likeness::worker_is_added_and_removed, 100),
-        chapter!(likeness::another_controller_finishes_a_replacement, 100).with_outage(),
-        chapter!(disasters::rollback_keeps_the_machines_working, 100).with_lost_writes(),
-        chapter!(rotation::kubernetes::all_keys_are_rotated, 100),
+        chapter!(tutorial::dead_node_is_replaced_as_its_page_says, 130),
+        chapter!(likeness::worker_gets_a_newer_machine, 65).with_outage(),
+        chapter!(likeness::first_control_plane_gets_a_newer_machine, 125),
+        chapter!(likeness::worker_is_added_and_removed, 150),
+        chapter!(likeness::another_controller_finishes_a_replacement, 140).with_outage(),
+        chapter!(disasters::rollback_keeps_the_machines_working, 85).with_lost_writes(),
+        chapter!(rotation::kubernetes::all_keys_are_rotated, 330),
     ],
 };
 
@@ -42,10 +42,10 @@ pub const SERVICES: Journey = Journey {
     start: || start_services("services"),
     seconds: 30,
     chapters: &[
-        chapter!(kubernetes::drains_keep_to_budgets_and_consent, 100),
-        chapter!(upgrade::upgrade_survives_kills_and_broken_nodes, 100),
-        chapter!(disasters::cold_start_and_recovery_lose_no_write, 100).with_outage(),
-        chapter!(nodes::control_plane_comes_and_goes, 100).ending_with(
+        chapter!(kubernetes::drains_keep_to_budgets_and_consent, 40),
+        chapter!(upgrade::upgrade_survives_kills_and_broken_nodes, 260),
+        chapter!(disasters::cold_start_and_recovery_lose_no_write, 180).with_outage(),
+        chapter!(nodes::control_plane_comes_and_goes, 180).ending_with(
             &["node2", "node3", "node9"],
             &["node2", "node3", "node4", "node5", "node6", "node9"],
         ),

@@ -15,7 +15,7 @@ use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Instant;
 
-/// The seconds that the journeys may take on two cores, in `make test` and in all.
+/// The seconds that the journeys of one test group may take, in `make test` and in `make test-full`.
 const BUDGETS: [u32; 2] = [9 * 60, 55 * 60];
 
 /// nextest shows a journey's output only at its end, and only if it has failed.
@@ -95,15 +95,14 @@ fn report<T>(name: &str, seconds: u32, work: impl FnOnce() -> T) -> T {
 /// A new chapter must fit, or take the place of one that proves less.
 #[test]
 fn the_listed_seconds_fit_the_budgets() {
-    let sum = |journeys: &[&Journey]| journeys.iter().map(|one| one.sum_seconds()).sum::<u32>();
-    let short = sum(&[&kubespray::JOBS, &empty_machines::FIRE, &one_plane::WORKERS]);
-    let further = sum(&[
-        &kubespray::STATIC_PODS,
-        &kubespray::SERVICES,
-        &empty_machines::GUIDE,
-        &one_plane::TROUBLES,
-    ]);
+    use {empty_machines::*, kubespray::*, one_plane::*};
+    let sum = |journeys: &[Journey]| journeys.iter().map(Journey::sum_seconds).sum::<u32>();
 
-    assert!(short <= BUDGETS[0], "make test: {short} s");
-    assert!(short + further <= BUDGETS[1], "{short} s and {further} s");
+    for (short, further) in [
+        (sum(&[JOBS]), sum(&[STATIC_PODS, SERVICES])),
+        (sum(&[FIRE, WORKERS]), sum(&[GUIDE, TROUBLES])),
+    ] {
+        assert!(short <= BUDGETS[0], "make test: {short} s");
+        assert!(short + further <= BUDGETS[1], "{short} s and {further} s");
+    }
 }

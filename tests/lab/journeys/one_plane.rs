@@ -25,16 +25,16 @@ pub const TROUBLES: Journey = Journey {
     start: || start("troubles"),
     seconds: 20,
     chapters: &[
-        chapter!(patch::one_worker_reboots_and_one_restarts_services, 100),
-        chapter!(healing::sick_nodes_are_healed, 100).with_outage(),
-        chapter!(workloads::copies::all_commands_pass_the_same_gate, 100)
+        chapter!(patch::one_worker_reboots_and_one_restarts_services, 65),
+        chapter!(healing::sick_nodes_are_healed, 110).with_outage(),
+        chapter!(workloads::copies::all_commands_pass_the_same_gate, 125)
             .ending_with(PLANE, &["node1", "node5", "node6"]),
-        chapter!(fencing::writer_moves_only_when_its_machine_is_off, 100)
+        chapter!(fencing::writer_moves_only_when_its_machine_is_off, 265)
             .with_outage()
             .ending_with(PLANE, &["node1", "node4", "node5"]),
-        chapter!(serve::people_and_programs_work_on_the_cluster, 100),
-        chapter!(hostile_cluster::planted::drill_runs_no_pods_program, 100),
-        chapter!(workloads::machine_leaves_as_the_cluster_allows, 100)
+        chapter!(serve::people_and_programs_work_on_the_cluster, 225),
+        chapter!(hostile_cluster::planted::drill_runs_no_pods_program, 20),
+        chapter!(workloads::machine_leaves_as_the_cluster_allows, 250)
             .with_outage()
             .ending_with(PLANE, &["node1", "node4", "node6"]),
     ],
