@@ -279,7 +279,10 @@ pub fn machine_leaves_as_the_cluster_allows(cluster: &KubeCluster) {
         0,
         &["LOST", volume, "kubectl delete pvc -n default data-db-0"],
     );
-    run(lab, "doctor").says(2, &["StatefulSet default/db has 0 of 1 pods Ready"]);
+    // The exit code depends on whether an earlier chapter has taken a backup.
+    let said = run(lab, "doctor").text();
+    let warning = "StatefulSet default/db has 0 of 1 pods Ready";
+    assert!(said.contains(warning), "{said}");
     cluster.kubectl(&["delete", "statefulset", "db"]);
 
     lab.run(&["kill", "node6"]);
