@@ -142,18 +142,18 @@ fn a_full_disk_leaves_the_old_file_as_it_was() {
         "-m",
         "copy",
         "-a",
-        "content=old dest=/srv/file",
+        "content=old dest=/mnt/file",
     ]);
     lab.sh(
         &host,
-        "dd if=/dev/zero of=/srv/filler bs=64k 2>/dev/null || true; sync",
+        "dd if=/dev/zero of=/mnt/filler bs=64k 2>/dev/null || true; sync",
     );
     std::fs::write(lab.home().join("big"), vec![b'x'; 1 << 20]).expect("a file");
-    let ran = lab.kopsrun(&["exec", "all", "-m", "copy", "-a", "src=big dest=/srv/file"]);
+    let ran = lab.kopsrun(&["exec", "all", "-m", "copy", "-a", "src=big dest=/mnt/file"]);
     assert_ne!(ran.code, 0, "{ran}");
     assert!(ran.text().contains("no space left"), "{ran}");
     assert_eq!(
-        lab.sh(&host, "cat /srv/file; ls -A /srv | sort | tr '\\n' ' '"),
+        lab.sh(&host, "cat /mnt/file; ls -A /mnt | sort | tr '\\n' ' '"),
         "oldfile filler"
     );
 }
