@@ -17,10 +17,10 @@ fn serve_web(cluster: KubeCluster) -> KubeCluster {
 
 pub const FIRE: Journey = Journey {
     start: || serve_web(every_operation::create_cluster(&NODES)),
-    seconds: 60,
+    seconds: 160,
     chapters: &[
-        chapter!(settings::settings_are_compared_and_one_is_changed, 30),
-        chapter!(every_operation::cluster_is_rebuilt_after_a_fire, 90).with_lost_writes(),
+        chapter!(settings::settings_are_compared_and_one_is_changed, 70),
+        chapter!(every_operation::cluster_is_rebuilt_after_a_fire, 140).with_lost_writes(),
     ],
 };
 

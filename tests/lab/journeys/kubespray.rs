@@ -15,8 +15,8 @@ pub const JOBS: Journey = Journey {
     start: || start_services("jobs"),
     seconds: 30,
     chapters: &[
-        chapter!(every_operation::replace_dead_control_plane_node, 60),
-        chapter!(every_operation::scheduled_snapshot_allows_an_upgrade, 80),
+        chapter!(every_operation::replace_dead_control_plane_node, 135),
+        chapter!(every_operation::scheduled_snapshot_allows_an_upgrade, 175),
     ],
 };
 

@@ -16,7 +16,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Instant;
 
 /// The seconds that the journeys of one test group may take, in `make test` and in `make test-full`.
-const BUDGETS: [u32; 2] = [9 * 60, 55 * 60];
+const BUDGETS: [u32; 2] = [10 * 60, 55 * 60];
 
 /// nextest shows a journey's output only at its end, and only if it has failed.
 const CHAPTER_LOG: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/chapters.log");

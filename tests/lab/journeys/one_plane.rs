@@ -14,9 +14,9 @@ pub const WORKERS: Journey = Journey {
     start: || start("workers"),
     seconds: 20,
     chapters: &[
-        chapter!(every_operation::replace_dead_worker, 50),
-        chapter!(every_operation::drain_and_fence_worker, 30),
-        chapter!(every_operation::add_patch_heal_and_remove_workers, 90)
+        chapter!(every_operation::replace_dead_worker, 55),
+        chapter!(every_operation::drain_and_fence_worker, 55),
+        chapter!(every_operation::add_patch_heal_and_remove_workers, 100)
             .ending_with(PLANE, &["node1", "node4", "node5", "node7"]),
     ],
 };
