@@ -3,6 +3,7 @@
 use super::ast::{Arguments, Arithmetic, Comparison, Expr, ExprKind, TemplateSpan};
 use super::lex::{Token, TokenList};
 use crate::template::TemplateError;
+use crate::template::eval::recursion_limit;
 use crate::value::{TextOrigin, Value};
 use std::sync::Arc;
 
@@ -149,6 +150,22 @@ impl Parser {
         Ok(())
     }
 
+    /// Parses an expression that lies inside another one.
+    fn parse_nested(
+        &mut self,
+        parse: fn(&mut Self) -> Result<Expr, TemplateError>,
+    ) -> Result<Expr, TemplateError> {
+        self.depth += 1;
+        if self.depth > MAX_DEPTH {
+            return Err(self.error("this expression is nested too deeply"));
+        }
+        // Without optimisation, the allowed depth takes more than a thread's stack.
+        let _guard = recursion_limit::enter();
+        let inner = recursion_limit::with_stack_guard(|| parse(self))?;
+        self.depth -= 1;
+        Ok(inner)
+    }
+
     /// True where a tuple can't go on.
     fn at_end_of_tuple(&self) -> bool {
         matches!(
@@ -189,10 +206,10 @@ impl Parser {
 
     /// An expression, with `… if … else …`.
     pub fn expression(&mut self) -> Result<Expr, TemplateError> {
-        self.depth += 1;
-        if self.depth > MAX_DEPTH {
-            return Err(self.error("this expression is nested too deeply"));
-        }
+        self.parse_nested(Self::parse_conditional)
+    }
+
+    fn parse_conditional(&mut self) -> Result<Expr, TemplateError> {
         // It lies beside what was read before, not around it.
         let before = std::mem::take(&mut self.links);
         let mut value = self.parse_or()?;
@@ -216,7 +233,6 @@ impl Parser {
             };
         }
         self.links = self.links.max(before);
-        self.depth -= 1;
         Ok(value)
     }
 
@@ -252,12 +268,7 @@ impl Parser {
         }
         let span = self.span();
         self.next();
-        self.depth += 1;
-        if self.depth > MAX_DEPTH {
-            return Err(self.error("this expression is nested too deeply"));
-        }
-        let kind = ExprKind::Not(Box::new(self.parse_not()?));
-        self.depth -= 1;
+        let kind = ExprKind::Not(Box::new(self.parse_nested(Self::parse_not)?));
         Ok(Expr { span, kind })
     }
 
@@ -336,12 +347,7 @@ impl Parser {
         let node = match sign {
             Some(kind) => {
                 self.next();
-                self.depth += 1;
-                if self.depth > MAX_DEPTH {
-                    return Err(self.error("this expression is nested too deeply"));
-                }
-                let inner = self.unary(false)?;
-                self.depth -= 1;
+                let inner = self.parse_nested(|parser| parser.unary(false))?;
                 Expr {
                     span,
                     kind: kind(Box::new(inner)),

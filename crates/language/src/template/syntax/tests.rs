@@ -44,8 +44,19 @@ fn a_text_is_parsed_once() {
 
 #[test]
 fn nesting_has_a_bound() {
+    let close = |opening: &str| match opening.chars().find(|c| "{[(".contains(*c)) {
+        Some('{') => "}",
+        Some('[') => "]",
+        Some(_) => ")",
+        None => "",
+    };
     let deep = format!("{{{{ {}1{} }}}}", "(".repeat(5000), ")".repeat(5000));
     assert!(fails(&deep).starts_with("this expression is nested too deeply"));
+    for opening in ["{", "{1:", "[", "a(", "a[", "a|b(c=", "a is b(", "not "] {
+        let deep = format!("{}{{{{ {}", "{% if a %}".repeat(39), opening.repeat(1000));
+        let why = fails(&format!("{deep}{} }}}}", close(opening).repeat(1000)));
+        assert!(why.starts_with("this expression is nested too"), "{why}");
+    }
     let minus = format!("{{{{ {}1 }}}}", "-".repeat(5000));
     assert!(fails(&minus).starts_with("this expression is nested too deeply"));
     let blocks = "{% if a %}".repeat(101);
