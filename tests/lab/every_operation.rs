@@ -175,6 +175,13 @@ pub fn cluster_is_rebuilt_after_a_fire(cluster: &KubeCluster) {
         "node4",
         "echo KUBELET_EXTRA_ARGS=--max-pods=77 >/etc/default/kubelet",
     );
+    let config = "/var/lib/kubelet/config.yaml";
+    for (node, limit) in [("node1", 71), ("node4", 74)] {
+        lab.sh(
+            node,
+            &format!("echo 'imageGCLowThresholdPercent: {limit}' >>{config}"),
+        );
+    }
     // Root on the worker makes it look like a control plane with other keys.
     lab.sh("node4", LOOK_LIKE_A_CONTROL_PLANE);
     // The set holds an alarm, which must not stop the writes of the new cluster.
@@ -206,6 +213,11 @@ pub fn cluster_is_rebuilt_after_a_fire(cluster: &KubeCluster) {
     assert_eq!(marks, "a a");
     let room = kubectl("get node node4 -o jsonpath={.status.capacity.pods}");
     assert_eq!(room, "77");
+    for (node, limit) in [("node1", 71), ("node4", 74)] {
+        let live = kubectl(&format!("get --raw /api/v1/nodes/{node}/proxy/configz"));
+        let setting = format!(r#""imageGCLowThresholdPercent":{limit}"#);
+        assert!(live.contains(&setting), "{live}");
+    }
     let secrets = kubectl("get secrets -n kube-system -o name");
     assert!(!secrets.contains("bootstrap-token-abcdef"), "{secrets}");
     assert_eq!(

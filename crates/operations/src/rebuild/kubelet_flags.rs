@@ -8,7 +8,9 @@ use kopsrun_backup::manifest::SetManifest;
 use kopsrun_facts::configuration::group_by_text;
 use kopsrun_facts::spec::ClusterSpec;
 use kopsrun_state::{ClusterHost, ClusterState, PlanResult, collect_all};
+use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::wording::list_some;
+use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The flags that identify a machine, or that kubeadm and kopsrun set for the new one.
@@ -20,11 +22,13 @@ pub(super) type KubeletFlag = (String, String);
 
 /// The kubelets of the old cluster.
 pub(super) struct RecordedKubelets<'a> {
-    set: &'a SetManifest,
+    pub(super) set: &'a SetManifest,
     /// The commands, by host.
-    commands: &'a BTreeMap<String, ComponentConfig>,
+    pub(super) commands: &'a BTreeMap<String, ComponentConfig>,
+    /// The contents of `config.yaml`, by host.
+    pub(super) configurations: &'a BTreeMap<String, Json>,
     /// The addresses of the old control-plane nodes.
-    addresses: &'a BTreeSet<String>,
+    pub(super) addresses: &'a BTreeSet<String>,
 }
 
 /// The kubelet flags of the new machines.
@@ -40,6 +44,7 @@ impl<'a> RecordedKubelets<'a> {
         Self {
             set: &contents.set.manifest,
             commands: &contents.unpacked.kubelets,
+            configurations: &contents.unpacked.kubelet_configurations,
             addresses: &contents.cluster.addresses,
         }
     }
@@ -67,12 +72,12 @@ impl<'a> RecordedKubelets<'a> {
                     "the set lacks the node's own kubelet flags".to_owned(),
                 ));
             }
+            let lost = PlanImpact::Lost.describe(
+                "these kubelet flags are left out, because they have an old address, a missing path or a special character",
+            );
             for (is_usable, text) in [
                 (true, "the kubelet gets these flags from the set"),
-                (
-                    false,
-                    "these kubelet flags are left out, because they have an old address, a missing path or a special character",
-                ),
+                (false, &lost),
             ] {
                 let flags = flags.iter().filter(|(fits, _)| *fits == is_usable);
                 let names =
@@ -91,19 +96,23 @@ impl<'a> RecordedKubelets<'a> {
         Ok(adopted)
     }
 
-    /// Returns the operator's flags of the old node with this name. A host without one gets the flags
-    /// that all old nodes had. So does a worker that becomes a control-plane node: a worker must not
-    /// choose what runs beside the CA keys.
-    fn list_candidates(&self, spec: &ClusterSpec, host: &str) -> Vec<KubeletFlag> {
+    /// Returns true if `host` becomes a control-plane node, but was none. It gets nothing of its own
+    /// archive: a worker must not choose what runs beside the CA keys.
+    pub(super) fn is_promoted(&self, spec: &ClusterSpec, host: &str) -> bool {
         let archives = self.set.control_planes(&spec.control_plane_hosts);
-        let is_promoted =
-            spec.is_control_plane(host) && archives.iter().all(|old| old.node != host);
+        spec.is_control_plane(host) && archives.iter().all(|old| old.node != host)
+    }
+
+    /// Returns the operator's flags of the old node with this name. A host without one, or a
+    /// promoted one, gets the flags that all old nodes had.
+    fn list_candidates(&self, spec: &ClusterSpec, host: &str) -> Vec<KubeletFlag> {
         if let Some(command) = self.commands.get(host)
-            && !is_promoted
+            && !self.is_promoted(spec, host)
         {
             return list_own_flags(command);
         }
 
+        let archives = self.set.control_planes(&spec.control_plane_hosts);
         let mut commands = archives
             .iter()
             .filter_map(|old| self.commands.get(&old.node));
@@ -121,7 +130,20 @@ impl<'a> RecordedKubelets<'a> {
         let (name, value) = flag;
         // kubeadm writes all flags into one variable, which systemd splits again.
         let is_plain = |c: char| c.is_ascii_graphic() && !"\"'\\$`".contains(c);
-        if !name.chars().chain(value.chars()).all(is_plain) || names_any(value, self.addresses) {
+        Ok(
+            name.chars().chain(value.chars()).all(is_plain)
+                && self.fits_value(name, value, host)?,
+        )
+    }
+
+    /// Returns false if `value` has the address of an old machine, or is a path that `host` lacks.
+    pub(super) fn fits_value(
+        &self,
+        name: &str,
+        value: &str,
+        host: ClusterHost<'_>,
+    ) -> PlanResult<bool> {
+        if names_any(value, self.addresses) {
             return Ok(false);
         }
 
@@ -135,7 +157,8 @@ impl<'a> RecordedKubelets<'a> {
         {
             return Ok(false);
         }
-        Ok(!value.starts_with('/') || name.contains("cgroup") || host.has_path(value)?)
+        let is_cgroup = name.to_lowercase().contains("cgroup");
+        Ok(!value.starts_with('/') || is_cgroup || host.has_path(value)?)
     }
 }
 
@@ -185,6 +208,7 @@ mod tests {
         let old = RecordedKubelets {
             set: &make_backup_set(&["cp1"], &[]).manifest,
             commands: &commands,
+            configurations: &BTreeMap::new(),
             addresses: &BTreeSet::new(),
         };
 

@@ -8,6 +8,7 @@ mod configuration;
 mod differences;
 pub(crate) mod external_etcd;
 mod kept_workers;
+mod kubelet_edits;
 mod kubelet_flags;
 mod leftovers;
 mod manifest_edits;
@@ -129,14 +130,17 @@ impl Operation for RebuildOptions {
             .finish()?;
 
         let files = seed_files::select_files(&contents);
-        let flags =
-            RecordedKubelets::from_set(&contents).adopt_flags(&spec, &kept.list_hosts(), state)?;
+        let kubelets = RecordedKubelets::from_set(&contents);
+        let flags = kubelets.adopt_flags(&spec, &kept.list_hosts(), state)?;
+        let shared = contents.cluster.kubelet.clone().unwrap_or_default();
+        let edits = kubelets.adopt_edits(&shared, &spec, &kept.list_hosts(), state)?;
         let notes = [
             compare_with_set(&cx.site, &contents, &spec, state)?,
             versions?,
             kept.list_notes(&spec.endpoint, keeps_etcd, state)?,
             configuration.notes,
             flags.notes,
+            edits.notes,
             contents.notes.clone(),
             seed_files::describe_outside(&files),
         ];
@@ -161,6 +165,7 @@ impl Operation for RebuildOptions {
             kubelet_configuration: configuration.kubelet,
             proxy_configuration: rebuild_context.contents.cluster.proxy.clone(),
             kubelet_flags: rebuild_context.kubelet_flags.clone(),
+            kubelet_edits: edits.by_host,
             files,
             kept_workers: rebuild_context.kept.list_hosts(),
             keeps_etcd,

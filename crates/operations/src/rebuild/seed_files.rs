@@ -414,6 +414,7 @@ mod tests {
             software: BTreeMap::new(),
             images: BTreeMap::new(),
             kubelets: BTreeMap::new(),
+            kubelet_configurations: BTreeMap::new(),
             damaged_archives: Vec::new(),
         };
         let contents = SetContents {

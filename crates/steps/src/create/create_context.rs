@@ -91,6 +91,7 @@ impl PlannedNode {
                 ignored_errors: ignored.unwrap_or_default(),
                 has_patches: !files.patches.is_empty(),
                 kubelet_flags: seed.kubelet_flags.get(host).cloned().unwrap_or_default(),
+                kubelet_edits: seed.kubelet_edits.get(host).cloned(),
             },
             marks,
             files,

@@ -2,10 +2,12 @@
 //! <https://kubernetes.io/docs/reference/config-api/kubeadm-config.v1beta4/>
 
 use super::ClusterSeed;
+use constcat::concat;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::NodeTaint;
 use kopsrun_cluster::machine::layout::{KUBEADM_PATCHES, KUBEADM_PKI};
 use kopsrun_facts::configuration::documents::merge_settings;
+use kopsrun_facts::creation::DIR;
 use kopsrun_facts::encryption;
 use kopsrun_facts::settings::{list_extra_flags, merge_over};
 use kopsrun_facts::spec::{ApiEndpoint, ClusterSpec};
@@ -14,6 +16,9 @@ use serde_json::{Value as Json, json};
 const API: &str = "kubeadm.k8s.io/v1beta4";
 /// The first minor version of Kubernetes whose kubeadm reads [`API`].
 pub(super) const OLDEST_MINOR: u32 = 31;
+/// The inventory's patches, and the seed's edits of the kubelet. The directory ends with the creation,
+/// so the edits are manual ones again, and `apply` doesn't revert them as a patch that was taken out.
+pub(super) const SEED_PATCHES: &str = concat!(DIR, "/patches");
 
 /// The configuration that applies to all nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,6 +40,8 @@ pub(super) struct NodeRegistration {
     pub(super) ignored_errors: Vec<String>,
     pub(super) has_patches: bool,
     pub(super) kubelet_flags: Vec<(String, String)>,
+    /// A merge patch, which kubeadm applies before those of the inventory.
+    pub(super) kubelet_edits: Option<Json>,
 }
 
 impl KubeadmDocuments {
@@ -126,8 +133,11 @@ fn list_certificate_names(spec: &ClusterSpec, cluster: &Json) -> Vec<String> {
 
 impl NodeRegistration {
     fn patches(&self) -> Option<Json> {
-        self.has_patches
-            .then(|| json!({ "directory": KUBEADM_PATCHES }))
+        let directory = match self.kubelet_edits {
+            Some(_) => Some(SEED_PATCHES),
+            None => self.has_patches.then_some(KUBEADM_PATCHES),
+        };
+        directory.map(|directory| json!({ "directory": directory }))
     }
 
     fn to_json(&self) -> Json {

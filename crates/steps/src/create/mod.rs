@@ -66,6 +66,8 @@ pub struct ClusterSeed {
     pub proxy_configuration: Option<Json>,
     /// More flags for the kubelet of each host: names without dashes, and values.
     pub kubelet_flags: std::collections::BTreeMap<String, Vec<(String, String)>>,
+    /// A merge patch for the kubelet's configuration of each host that has one.
+    pub kubelet_edits: std::collections::BTreeMap<String, Json>,
     pub files: Vec<SeedFile>,
     /// The workers that belong to the cluster already. The creation neither asks nor changes them.
     pub kept_workers: Vec<String>,

@@ -8,7 +8,7 @@ use kopsrun_backup::{
     ApiServerFile, ApiServerFiles, BackupSet, ComponentConfig, DecryptionKeys, PlainFile, archive,
 };
 use kopsrun_cluster::etcd::kube_object;
-use kopsrun_cluster::machine::layout::KUBEADM_FLAGS;
+use kopsrun_cluster::machine::layout::{KUBEADM_FLAGS, KUBEADM_KUBELET_CONFIG};
 use kopsrun_facts::settings;
 use kopsrun_safe_types::secret::Secret;
 use kopsrun_step_engine::OperationError;
@@ -49,6 +49,8 @@ pub struct UnpackedSet {
     pub images: BTreeMap<String, String>,
     /// The commands of the old kubelets, by host. A host is missing if its command is unknown.
     pub kubelets: BTreeMap<String, ComponentConfig>,
+    /// The contents of the old kubelets' `config.yaml`, by host.
+    pub kubelet_configurations: BTreeMap<String, Json>,
     /// A message for each archive of a node that can't be read.
     pub damaged_archives: Vec<String>,
 }
@@ -105,6 +107,7 @@ impl UnpackedSet {
             documents: [configuration?, kubelet?, proxy?],
             software: BTreeMap::new(),
             kubelets: BTreeMap::new(),
+            kubelet_configurations: BTreeMap::new(),
             images: recorded.images,
             command: api_server.command,
             snapshot,
@@ -115,11 +118,11 @@ impl UnpackedSet {
         Ok(unpacked)
     }
 
-    /// Reads the recorded software and the kubelet's command of each node. A damaged archive is only
+    /// Reads the recorded software and the kubelet's settings of each node. A damaged archive is only
     /// noted, because a cluster can be made without them.
     fn read_nodes(&mut self, set: &BackupSet, keys: &DecryptionKeys) {
         let is_wanted = |path: &str| {
-            path == record::NODE_FILE
+            [record::NODE_FILE, KUBEADM_KUBELET_CONFIG].contains(&path)
                 || KUBELET_VARIABLE_FILES.contains(&path)
                 || is_kubelet_drop_in(path)
         };
@@ -142,6 +145,10 @@ impl UnpackedSet {
             }
             self.kubelets
                 .extend(read_kubelet(&files).map(|command| (host.clone(), command)));
+            let file = files.get(KUBEADM_KUBELET_CONFIG);
+            let document = file.and_then(|file| settings::parse_document(file.content.expose()));
+            self.kubelet_configurations
+                .extend(document.map(|document| (host.clone(), document)));
         }
     }
 }

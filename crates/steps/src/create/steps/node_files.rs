@@ -2,6 +2,7 @@
 //! name, and the key that encrypts Secrets.
 
 use crate::create::create_context::{CreateContext, finish_all};
+use crate::create::kubeadm_config::SEED_PATCHES;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::machine::layout::KUBEADM_PATCHES;
@@ -72,6 +73,16 @@ async fn run(creation: &CreateContext) -> Result<String, OperationError> {
         remote.remove(KUBEADM_PATCHES).await?;
         for (path, text) in patches {
             write_file(&remote, path, text.as_bytes()).await?;
+        }
+        if let Some(edits) = &node.registration.kubelet_edits {
+            remote.remove(SEED_PATCHES).await?;
+            // Without a number, the name sorts before those of the inventory's patches.
+            let path = format!("{SEED_PATCHES}/kubeletconfiguration+merge.json");
+            write_file(&remote, &path, edits.to_string().as_bytes()).await?;
+            for (path, text) in patches {
+                let path = path.replacen(KUBEADM_PATCHES, SEED_PATCHES, 1);
+                write_file(&remote, &path, text.as_bytes()).await?;
+            }
         }
         for file in files {
             write_file(&remote, &file.path, file.content.expose()).await?;
