@@ -77,6 +77,7 @@ mod transcripts;
 mod tutorial;
 mod upgrade;
 mod upgrade_far;
+mod upgrade_kubespray;
 mod verbs;
 mod workloads;
 

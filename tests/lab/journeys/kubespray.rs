@@ -2,7 +2,10 @@
 
 use super::Journey;
 use crate::machines::kubernetes::{KubeCluster, NODES, OLD};
-use crate::{disasters, every_operation, kubernetes, likeness, nodes, rotation, tutorial, upgrade};
+use crate::{
+    disasters, every_operation, kubernetes, likeness, nodes, rotation, tutorial, upgrade,
+    upgrade_kubespray,
+};
 
 /// The control plane is systemd units, which start sooner than static pods.
 fn start_services(name: &str) -> KubeCluster {
@@ -31,6 +34,7 @@ pub const STATIC_PODS: Journey = Journey {
         chapter!(tutorial::dead_node_is_replaced_as_its_page_says, 130),
         chapter!(likeness::worker_gets_a_newer_machine, 65).with_outage(),
         chapter!(likeness::first_control_plane_gets_a_newer_machine, 125),
+        chapter!(upgrade_kubespray::unfinished_node_is_repeated, 50),
         chapter!(likeness::worker_is_added_and_removed, 150),
         chapter!(likeness::another_controller_finishes_a_replacement, 140).with_outage(),
         chapter!(disasters::rollback_keeps_the_machines_working, 85).with_lost_writes(),

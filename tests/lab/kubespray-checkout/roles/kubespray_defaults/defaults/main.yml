@@ -13,3 +13,9 @@ kube_apiserver_port: 6443
 loadbalancer_apiserver_localhost: "{{ loadbalancer_apiserver is undefined }}"
 first_kube_control_plane: "{{ groups.kube_control_plane[0] }}"
 control_plane_node_become_ready_tries: 24
+cert_management: script
+etcd_cluster_setup: true
+drain_nodes: true
+upgrade_node_always_cordon: false
+skip_downloads: false
+files_repo: https://dl.k8s.io
