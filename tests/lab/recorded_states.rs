@@ -1,6 +1,7 @@
 //! Keeps the recordings in `tests/vectors/states` true: they must give the plans that real clusters
 //! give. `INSTA_UPDATE=always` records them anew. `tests/cli/recorded_plans.rs` uses them.
 
+use crate::disasters::external_etcd::make_etcd_services;
 use crate::machines::checkout::KUBE_NODES;
 use crate::machines::kubernetes::{KubeCluster, NEW, NODES, OLD};
 use crate::machines::{FinishedCommand, TestLab};
@@ -168,6 +169,14 @@ fn static_pods_of_kubeadm() {
 fn systemd_units_and_local_balancers() {
     let cluster = KubeCluster::on("record-units", NEW, &NODES[..4]);
     check_layout(cluster, "units", "etcd3");
+}
+
+#[test]
+#[ignore = "make test-long"]
+fn kubeadm_with_an_external_etcd() {
+    let cluster = KubeCluster::of_kubeadm("record-external", OLD, &NODES[..4]);
+    make_etcd_services(&cluster.0, &NODES[..3]);
+    check_layout(cluster, "external", "node3");
 }
 
 /// node3 has only an etcd member.

@@ -48,7 +48,7 @@ pub(super) fn copy_programs(lab: &TestLab, host: &str) {
 }
 
 /// Replaces the static pods of etcd on the `hosts` by services there, one after the other.
-pub(super) fn make_etcd_services(lab: &TestLab, hosts: &[&str]) {
+pub fn make_etcd_services(lab: &TestLab, hosts: &[&str]) {
     let find_address = |host: &str| lab.run(&["ip", host]).trim_end().to_owned();
     let urls = hosts.iter();
     let urls = urls.map(|host| format!("https://{}:2379", find_address(host)));

@@ -4,7 +4,7 @@
 
 mod changed_nodes;
 
-mod external_etcd;
+pub mod external_etcd;
 
 mod losses;
 
