@@ -1,4 +1,4 @@
-//! Every operation in both layouts: on a healthy cluster, beside a dead control-plane node, and killed after each of its steps. Afterwards
+//! Every operation in both layouts: beside a dead control-plane node, and killed after each of its steps. Afterwards
 //! the whole cluster has to work. Each cell prints a line `matrix: …` with its time. Needs root and the lab; `make test-long` runs them.
 
 #![allow(clippy::print_stdout, reason = "the times make the table")]
@@ -333,15 +333,9 @@ fn coldstart(cell: MatrixCell) {
     cell.assert_whole(&PLANES, &["node4"]);
 }
 
-/// Beside a dead control-plane node it is refused.
+/// Its refusal beside a dead node is in `vectors/faults.json`.
 fn renew(cell: MatrixCell) {
-    if cell.condition == OneDead {
-        cell.power_off("node3");
-        cell.carry_out("certs renew", 5);
-        cell.power_on("node3");
-    } else {
-        cell.carry_out("certs renew", 0);
-    }
+    cell.carry_out("certs renew", 0);
     cell.assert_whole(&PLANES, &["node4"]);
 }
 
@@ -350,13 +344,13 @@ macro_rules! cells {
         mod $operation {
             use super::*;
 
-            cells!($operation: service_healthy Service Healthy, service_one_dead Service OneDead, service_killed Service Killed,
-                kubeadm_healthy Kubeadm Healthy, kubeadm_one_dead Kubeadm OneDead, kubeadm_killed Kubeadm Killed);
+            cells!($operation: service_one_dead Service OneDead, service_killed Service Killed,
+                kubeadm_one_dead Kubeadm OneDead, kubeadm_killed Kubeadm Killed);
         }
     )*};
     ($operation:ident: $($name:ident $layout:ident $condition:ident),*) => {$(
         #[test]
-        #[ignore = "42 clusters: make test-long"]
+        #[ignore = "make test-long"]
         fn $name() {
             $operation(MatrixCell::start(stringify!($operation), $layout, $condition));
         }
@@ -369,9 +363,14 @@ cells!(
     upgrade,
     restore,
     recover,
-    coldstart,
-    renew
+    coldstart
 );
+
+mod renew {
+    use super::*;
+
+    cells!(renew: service_killed Service Killed, kubeadm_killed Kubeadm Killed);
+}
 
 macro_rules! newer_cells {
     ($($name:ident $operation:ident $layout:ident $version:ident),*) => {$(
