@@ -20,7 +20,6 @@ fn wait_until_serving(lab: &TestLab, host: &str) {
 }
 
 #[test]
-#[ignore = "make test-full"]
 fn fenced_members_that_come_back_dont_displace_the_recovered_data() {
     let lab = TestLab::with_etcd("return", "35");
     lab.etcdctl("node1", &["put", "a", "before"]);

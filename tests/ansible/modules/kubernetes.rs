@@ -125,6 +125,7 @@ fn fetched(words: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn kubectl_and_helm_do_what_modules_ask() {
     let directory = tempfile::tempdir().expect("a directory");
     let write = |name: &str, text: &str| {

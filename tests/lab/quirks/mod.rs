@@ -19,6 +19,7 @@ use std::time::Instant;
 use table::QuirkRow;
 
 #[test]
+#[ignore = "make test-full"]
 fn a_cluster_with_several_quirks_goes_through_all_operations() {
     run_row("several", &table::SEVERAL);
 }
