@@ -1,6 +1,7 @@
 //! The environment, configuration and terminal state of a command, read once at its start.
 
 use super::config::AnsibleConfig;
+use super::default_inventory;
 use super::failure::{CliFailure, ExitKind};
 use super::output_settings;
 use super::resource_limits;
@@ -25,6 +26,7 @@ use crate::output::table;
 use crate::output::text::TextStyle;
 use crate::runner::BecomeSettings;
 use crate::secret::Secret;
+use crate::step_engine::cluster_site::DefaultInventories;
 use crate::step_engine::groups;
 use crate::step_engine::hint::{HintCompleter, suggest_command};
 use crate::tools::backup::schedule::JobDirectory;
@@ -363,40 +365,24 @@ impl CommandContext {
     /// Returns the inventory sources from the command line, or else from the settings, or else the
     /// first default file that exists. The list is empty if there is none.
     pub(crate) fn named_sources(&self, hosts: &HostArgs) -> Vec<PathBuf> {
-        const USUAL: [&str; 5] = [
-            "inventory.yml",
-            "inventory.yaml",
-            "inventory.ini",
-            "inventory/hosts.yml",
-            "inventory",
-        ];
-
         if !hosts.inventory.is_empty() {
             let typed = hosts.inventory.iter();
             return typed.map(|path| self.path(path)).collect();
         }
-
-        if let Some(text) = self.config.given_value("DEFAULT_HOST_LIST") {
-            // A list of hosts (`h1,h2,`) must not be split into paths.
-            let list = text.contains(',')
-                && !text
-                    .split(',')
-                    .any(|path| self.directory.join(path.trim()).exists());
-            return if list {
-                vec![PathBuf::from(text)]
-            } else {
-                self.config.paths("DEFAULT_HOST_LIST")
-            };
+        if let Some(sources) = default_inventory::read_setting(&self.config, &self.directory) {
+            return sources;
         }
-
-        let system = PathBuf::from(inventory::SYSTEM_INVENTORY);
         if self.as_ansible {
             // Use it even if it is missing: a `group_vars/` next to it still applies.
-            return vec![system];
+            return vec![PathBuf::from(inventory::SYSTEM_INVENTORY)];
         }
-        let usual = USUAL.iter().map(PathBuf::from);
-        let found = usual.chain([system]).find(|path| path.exists());
-        found.into_iter().collect()
+        default_inventory::find_file(Path::new(""))
+    }
+
+    /// Returns the function that finds the inventories of a scheduled job without `-i`.
+    pub(crate) fn job_inventories(&self) -> Arc<DefaultInventories> {
+        let home = self.home.clone();
+        Arc::new(move |directory| default_inventory::find_for_job(directory, &home))
     }
 
     /// Writes text to standard output. A broken pipe is not an error.

@@ -14,6 +14,7 @@ pub(crate) mod config;
 pub(crate) mod confine;
 pub(crate) mod connection_pool;
 pub(crate) mod context;
+mod default_inventory;
 pub(crate) mod encryption_args;
 pub(crate) mod etcd_fact_cache;
 pub(crate) mod extra_vars;

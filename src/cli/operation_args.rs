@@ -286,6 +286,7 @@ impl OperationArgs {
             locks: context.state().join("locks"),
             backups: self.backups(context),
             schedules: context.schedules().0,
+            default_inventories: context.job_inventories(),
             stores,
             kubeconfig: self.kubeconfig.as_deref().map(|file| context.path(file)),
             backup_keys: self.backup_keys(context)?,

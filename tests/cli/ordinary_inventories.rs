@@ -146,6 +146,40 @@ fn jobs_are_selected_by_inventory_and_a_broken_one_hides_no_other() {
 }
 
 #[test]
+fn a_job_without_an_inventory_belongs_only_to_that_of_its_settings() {
+    let case = sample("").add("staging/hosts.ini", HOSTS).add(
+        "ansible.cfg",
+        "[defaults]\ninventory = mycluster/inventory.ini\n",
+    );
+    case.kopsrun(&ADD_JOB).says(0, &[]);
+    let remove = ["backup", "schedule", "remove", "nightly"];
+
+    case.kopsrun(&["backup", "schedule", "list", "-i", "staging/hosts.ini"])
+        .says(0, &["no jobs"]);
+    case.kopsrun(&[&remove[..], &["-i", "staging/hosts.ini"]].concat())
+        .says(4, &["another inventory"]);
+    case.kopsrun(&with_sample(&remove))
+        .says(0, &["was removed"]);
+}
+
+#[test]
+fn a_job_that_finds_no_inventory_is_listed_but_not_removed_for_one() {
+    let case = sample("").add(
+        "inventory.yml",
+        "all: {hosts: {a: {ansible_connection: local}}}",
+    );
+    case.kopsrun(&ADD_JOB).says(0, &[]);
+    std::fs::remove_file(case.path().join("inventory.yml")).expect("removed");
+    let remove = ["backup", "schedule", "remove", "nightly"];
+
+    case.kopsrun(&with_sample(&["backup", "schedule", "list"]))
+        .says(0, &["nightly"]);
+    case.kopsrun(&with_sample(&remove))
+        .says(4, &["leave out -i"]);
+    case.kopsrun(&remove).says(0, &["was removed"]);
+}
+
+#[test]
 fn settings_that_turn_the_check_of_host_keys_off_get_a_warning() {
     let case = sample("").add("mycluster/inventory.ini", &HOSTS.replace("=local", "=ssh"));
     let checked = case.kopsrun(&with_sample(&ADD_JOB));

@@ -33,7 +33,7 @@ impl ClusterState {
     pub fn scheduled_jobs(&self) -> PlanResult<&[JobOverview]> {
         let jobs = self.observe(&["scheduled_jobs"], async |reader| {
             let site = &reader.site;
-            let jobs = JobDirectory(site.schedules.clone()).list_for_cluster(&site.cluster);
+            let jobs = JobDirectory(site.schedules.clone()).list_for_cluster(site);
             jobs.map(ObservedJobs)
                 .map_err(|why| OperationError::new(why.to_string()))
         })?;

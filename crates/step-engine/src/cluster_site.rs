@@ -37,6 +37,9 @@ pub type BecomeOptions =
 /// Builds the [`InventoryLookups`] of an inventory.
 pub type MakeLookups = dyn Fn(&Arc<Inventory>) -> InventoryLookups + Send + Sync;
 
+/// Returns the inventories that a scheduled job without `-i` reads in this directory.
+pub type DefaultInventories = dyn Fn(&std::path::Path) -> Vec<PathBuf> + Send + Sync;
+
 /// The parts of a [`ClusterSite`] that depend on its inventory.
 pub struct InventoryLookups {
     pub target: Arc<HostRoute>,
@@ -66,6 +69,7 @@ pub struct ClusterSite {
     pub locks: PathBuf,
     pub backups: SetDirectory,
     pub schedules: PathBuf,
+    pub default_inventories: Arc<DefaultInventories>,
     /// The stores that keep copies of backup sets.
     pub stores: Vec<Arc<dyn BackupStore>>,
     /// A kubeconfig on the controller. If set, the API server is reached with it, and not through

@@ -69,6 +69,7 @@ fn make_site(dir: &Path, inventory: &str) -> ClusterSite {
         locks: dir.join("locks"),
         backups: SetDirectory::in_state(dir),
         schedules: dir.join("schedules"),
+        default_inventories: Arc::new(|_| Vec::new()),
         stores: Vec::new(),
         kubeconfig: None,
         backup_keys: Default::default(),

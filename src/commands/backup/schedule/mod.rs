@@ -120,20 +120,30 @@ struct JobFilterArgs {
 }
 
 impl JobFilterArgs {
-    fn selects(&self, job: &ScheduledJob, context: &CommandContext) -> bool {
-        let paths: Vec<PathBuf> = self
-            .inventory
-            .iter()
-            .map(|path| context.path(path))
-            .collect();
-        paths.is_empty() || job.is_for_inventory(paths.iter().map(PathBuf::as_path))
+    /// Returns whether the job is one of those selected, or `None` if its inventory is unknown.
+    fn selects(&self, job: &ScheduledJob, context: &CommandContext) -> Option<bool> {
+        if self.inventory.is_empty() {
+            return Some(true);
+        }
+        let paths = self.inventory.iter();
+        let paths: Vec<PathBuf> = paths.map(|path| context.path(path)).collect();
+        job.is_for_inventory(&paths, &*context.job_inventories())
     }
 
     fn check(&self, job: &ScheduledJob, context: &CommandContext) -> Result<(), CliFailure> {
-        if self.selects(job, context) {
-            return Ok(());
-        }
-        let message = format!("the job {} is for another inventory", job.name);
+        let name = &job.name;
+        let message = match self.selects(job, context) {
+            Some(true) => return Ok(()),
+            Some(false) => format!("the job {name} is for another inventory"),
+            None => {
+                let directory = job.directory.display();
+                let why = format!(
+                    "the job {name} may be another cluster's: it finds no inventory in {directory}"
+                );
+                return Err(CliFailure::new(ExitKind::Input, why)
+                    .hint("if you mean this job, leave out -i"));
+            }
+        };
         Err(
             CliFailure::new(ExitKind::Input, message).hint(suggest_command(
                 "list the jobs",
@@ -229,7 +239,8 @@ fn check_job_conflicts(
     job: &ScheduledJob,
     context: &CommandContext,
 ) -> Result<(), CliFailure> {
-    job.check_conflicts(&context.schedules().list().map_err(CliFailure::internal)?)?;
+    let existing = context.schedules().list().map_err(CliFailure::internal)?;
+    job.check_conflicts(&existing, &*context.job_inventories())?;
 
     let [service, timer, _] = unit_names(&job.name);
     let has_timer = install::unit_path(&timer).exists();
@@ -565,7 +576,7 @@ fn list(args: &ListSchedulesArgs, context: &CommandContext) -> Result<u8, CliFai
             Err(why) => unreadable = unreadable.or(Some(unreadable_job(&why, &name))),
         }
     }
-    all.retain(|job| args.cluster.selects(job, context));
+    all.retain(|job| args.cluster.selects(job, context) != Some(false));
 
     if !all.is_empty() || unreadable.is_none() {
         print_jobs(&all, context)?;

@@ -117,7 +117,7 @@ pub fn cronjob(job: &ScheduledJob, pod: &PodOptions<'_>) -> Result<String, Strin
 /// stores are usually configured there.
 fn list_variable_files(job: &ScheduledJob) -> io::Result<Vec<PathBuf>> {
     let mut pending = Vec::new();
-    for inventory in job.inventories() {
+    for inventory in job.list_named_inventories() {
         pending.extend(["group_vars", "host_vars"].map(|name| inventory.with_file_name(name)));
     }
 

@@ -18,6 +18,7 @@ pub use units::{JobAccount, SystemdUnit, UNITS, crontab, unit_names, units};
 use jiff::Timestamp;
 use kopsrun_safe_types::foreign::JoinName;
 use kopsrun_step_engine::OperationError;
+use kopsrun_step_engine::cluster_site::DefaultInventories;
 use kopsrun_step_engine::hint::suggest_command;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
@@ -54,31 +55,47 @@ pub struct ScheduledJob {
 }
 
 impl ScheduledJob {
-    /// Returns whether the job backs up the cluster of one of these inventories.
-    pub fn is_for_inventory<'a>(&self, paths: impl IntoIterator<Item = &'a Path>) -> bool {
-        let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
-        let own: Vec<PathBuf> = self.inventories().iter().map(|path| real(path)).collect();
-        let mut paths = paths.into_iter().map(real);
-        paths.any(|path| own.iter().any(|own| path.starts_with(own)))
+    /// Returns whether the job backs up the cluster of the inventory that `paths` make up. Returns
+    /// `None` if the job's inventory is unknown.
+    pub fn is_for_inventory(
+        &self,
+        paths: &[PathBuf],
+        defaults: &DefaultInventories,
+    ) -> Option<bool> {
+        let own = self.list_inventories(defaults);
+        let asked = resolve_links(paths);
+        // Two clusters may share a file, so one common path proves nothing.
+        let is_within = |inner: &[PathBuf], outer: &[PathBuf]| {
+            let is_covered = |path: &PathBuf| outer.iter().any(|outer| path.starts_with(outer));
+            inner.iter().all(is_covered)
+        };
+        (!own.is_empty()).then(|| is_within(&asked, &own) || is_within(&own, &asked))
     }
 
-    /// Returns the paths that identify the job's cluster: its inventories, or else the directory
-    /// whose settings name one.
-    fn inventories(&self) -> Vec<PathBuf> {
+    fn list_named_inventories(&self) -> Vec<PathBuf> {
         let words = self.create.iter();
         let named = words.filter_map(|word| word.strip_prefix("--inventory="));
         // Our own path or the operator's is trusted, so `join` needs no check for `..`.
-        let named: Vec<PathBuf> = named.map(|path| self.directory.join(path)).collect();
+        named.map(|path| self.directory.join(path)).collect()
+    }
+
+    /// Returns the inventories that the job names, or else those that a run finds in its directory.
+    fn list_inventories(&self, defaults: &DefaultInventories) -> Vec<PathBuf> {
+        let named = self.list_named_inventories();
         if named.is_empty() {
-            vec![self.directory.clone()]
+            resolve_links(&defaults(&self.directory))
         } else {
-            named
+            resolve_links(&named)
         }
     }
 
     /// Checks that this job can be stored beside the `existing` ones. It may replace a job of the
     /// same name only if that job is for the same cluster.
-    pub fn check_conflicts(&self, existing: &[Self]) -> Result<(), OperationError> {
+    pub fn check_conflicts(
+        &self,
+        existing: &[Self],
+        defaults: &DefaultInventories,
+    ) -> Result<(), OperationError> {
         let name = &self.name;
         let mut others = existing.iter().filter(|other| other.name != *name);
         if self.metrics.is_some()
@@ -92,8 +109,8 @@ impl ScheduledJob {
         }
 
         let before = existing.iter().find(|other| other.name == *name);
-        let before = before.map(Self::inventories);
-        match before.filter(|before| *before != self.inventories()) {
+        let before = before.map(|before| before.list_inventories(defaults));
+        match before.filter(|before| *before != self.list_inventories(defaults)) {
             None => Ok(()),
             Some(before) => Err(OperationError::new(format!(
                 "a job {name} already exists for another inventory: {before:?}"
@@ -108,6 +125,12 @@ impl ScheduledJob {
             )),
         }
     }
+}
+
+/// Returns the paths without symbolic links. One that doesn't exist stays as it is.
+fn resolve_links(paths: &[PathBuf]) -> Vec<PathBuf> {
+    let resolve = |path: &PathBuf| path.canonicalize().unwrap_or_else(|_| path.clone());
+    paths.iter().map(resolve).collect()
 }
 
 /// The results of a job so far. Each timestamp is from the last run that reached that stage.
@@ -302,6 +325,10 @@ pub fn metrics(name: &str, history: &JobHistory) -> String {
 mod tests {
     use super::*;
 
+    fn find_default(directory: &Path) -> Vec<PathBuf> {
+        vec![directory.entry("inventory.yml")]
+    }
+
     fn job() -> ScheduledJob {
         ScheduledJob {
             name: "etcd-backup".to_owned(),
@@ -330,29 +357,47 @@ mod tests {
         let there = [make_job("a", "/one", "hosts.yml")];
         assert!(
             make_job("a", "/one", "hosts.yml")
-                .check_conflicts(&there)
+                .check_conflicts(&there, &find_default)
                 .is_ok()
         );
         assert!(
             make_job("a", "/", "/one/hosts.yml")
-                .check_conflicts(&there)
+                .check_conflicts(&there, &find_default)
                 .is_ok()
         );
 
-        let why = make_job("a", "/two", "hosts.yml").check_conflicts(&there);
+        let why = make_job("a", "/two", "hosts.yml").check_conflicts(&there, &find_default);
         let why = why.expect_err("another cluster");
         assert!(why.message.contains("/one/hosts.yml"), "{why}");
-        let why = make_job("b", "/one", "hosts.yml").check_conflicts(&there);
+        let why = make_job("b", "/one", "hosts.yml").check_conflicts(&there, &find_default);
         assert_eq!(
             why.expect_err("one file").message,
             "the job a already writes its metrics to that file"
         );
-        assert!(job().check_conflicts(&there).is_ok());
+        assert!(job().check_conflicts(&there, &find_default).is_ok());
         let settings = ScheduledJob {
             directory: "/two".into(),
             ..job()
         };
-        assert!(settings.check_conflicts(&[job()]).is_err());
+        assert!(settings.check_conflicts(&[job()], &find_default).is_err());
+    }
+
+    #[test]
+    fn a_file_that_two_clusters_share_selects_no_job() {
+        let job = ScheduledJob {
+            create: vec![
+                "--inventory=/c/all.yml".into(),
+                "--inventory=/c/prod".into(),
+            ],
+            ..job()
+        };
+        let is_for = |paths: &str| {
+            let paths: Vec<_> = paths.split(' ').map(PathBuf::from).collect();
+            job.is_for_inventory(&paths, &find_default)
+        };
+        assert_eq!(is_for("/c/all.yml /c/staging"), Some(false));
+        assert_eq!(is_for("/c/all.yml /c/prod/hosts.yml"), Some(true));
+        assert_eq!(is_for("/c/all.yml /c/prod /c/more.yml"), Some(true));
     }
 
     #[test]

@@ -4,8 +4,9 @@ use super::JobDirectory;
 use super::{ScheduledJob, UNITS, unit_names};
 use jiff::Timestamp;
 use kopsrun_safe_types::foreign::JoinName;
+use kopsrun_step_engine::cluster_site::ClusterSite;
 use serde::{Deserialize, Serialize};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,10 +58,12 @@ impl JobDirectory {
         }
     }
 
-    /// Lists the jobs of one cluster. `inventories` holds its inventory paths, separated by commas.
-    pub fn list_for_cluster(&self, inventories: &str) -> std::io::Result<Vec<JobOverview>> {
-        let is_of_cluster =
-            |job: &&ScheduledJob| job.is_for_inventory(inventories.split(',').map(Path::new));
+    /// Lists the jobs of the site's cluster, and those whose cluster is unknown.
+    pub fn list_for_cluster(&self, site: &ClusterSite) -> std::io::Result<Vec<JobOverview>> {
+        let paths: Vec<_> = site.cluster.split(',').map(PathBuf::from).collect();
+        let is_of_cluster = |job: &&ScheduledJob| {
+            job.is_for_inventory(&paths, &*site.default_inventories) != Some(false)
+        };
         let jobs = self.list()?;
         let jobs = jobs.iter().filter(is_of_cluster);
         Ok(jobs.map(|job| self.read_overview(job)).collect())
