@@ -13,13 +13,13 @@ use crate::connection::{ConnectionPool, ConnectionTarget, HostLink};
 use crate::language::inventory::Inventory;
 use crate::language::value::Value;
 use crate::step_engine::cluster_site::BackupLocations;
-use crate::step_engine::{OperationError, groups};
+use crate::step_engine::{OperationError, groups, variables};
 use crate::tools::backup::backup_locations;
 use std::path::Path;
 use std::sync::Arc;
 
 /// The variable of the group `all` that names one store or a list of stores.
-pub(crate) const VARIABLE: &str = "kopsrun_stores";
+pub(crate) const VARIABLE: &str = variables::KOPSRUN_STORES.name();
 
 /// A function that returns the connection to the host of an SFTP store.
 type StoreRoute<'a> = dyn Fn(&SftpLogin) -> Result<HostLink, CliFailure> + 'a;

@@ -14,6 +14,7 @@ use crate::backup::store::SftpLogin;
 use crate::backup::{DecryptionKeys, SetDirectory, encryption};
 use crate::cli::inventory_scope::InventoryHostVars;
 use crate::connection::{ConnectionPool, ConnectionTarget};
+use crate::facts::inventory_names;
 use crate::journal::{RecordedRun, RunMeta};
 use crate::language::inventory::{Inventory, InventoryVars};
 use crate::language::template::{Templar, TemplateSettings};
@@ -169,7 +170,11 @@ impl OperationArgs {
         site: &ClusterSite,
         context: &CommandContext,
     ) -> Result<u8, CliFailure> {
-        let request = &request.into();
+        let request: &OperationRequest = &request.into();
+        if request.can_wait() {
+            inventory_names::check_variable_names(site)?;
+        }
+
         let sources = match site.recording {
             Some(_) => Vec::new(),
             None => context.sources(&self.hosts)?,
@@ -207,6 +212,9 @@ impl OperationArgs {
 
         let site = self.site_of(inventory, self.cluster(context)?, context)?;
         warn_of_unchecked_host_keys(&site, context);
+        for variable in inventory_names::list_unread_variables(&site) {
+            warnings::show(&variable.to_string(), context);
+        }
         Ok(site)
     }
 

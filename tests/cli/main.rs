@@ -22,6 +22,7 @@ mod inventory_vault;
 mod layers;
 mod lint_scripts;
 mod losses;
+mod misspelt_variables;
 mod names;
 mod operation_playbooks;
 mod ordinary_inventories;

@@ -90,6 +90,17 @@ fn kubekey_never_runs_its_scheduled_backup() {
     ));
     assert_eq!(well(installed), before);
 
+    well("mkdir /root/group_vars; echo 'kopsrun_store: /srv/more' >/root/group_vars/all.yml");
+    host("kopsrun backup schedule run etcd-backup").says(
+        4,
+        &[
+            "VERIFIED",
+            "etcd-backup failed",
+            "did you mean kopsrun_stores?",
+        ],
+    );
+    well("rm -r /root/group_vars");
+
     // Three times as the timer does it: two sets are left, all is told.
     for _ in 0..3 {
         host("systemctl start kopsrun-etcd-backup.service || { journalctl -u kopsrun-etcd-backup --no-pager | tail -n 40; false; }").says(0, &[]);

@@ -4,9 +4,10 @@
 use super::kubespray_variables;
 use host::suggestions::nearest;
 use kopsrun_step_engine::cluster_site::ClusterSite;
-use kopsrun_step_engine::variables::{OF_CLUSTER, OF_HOSTS};
+use kopsrun_step_engine::variables::{OF_ALL, OF_CLUSTER, OF_HOSTS};
 use kopsrun_step_engine::{OperationError, groups};
 use std::collections::BTreeSet;
+use std::fmt;
 
 /// Returns whether `name` looks like a misspelling of `known`: only the underscores differ, or
 /// exactly one word differs a little or is cut short.
@@ -34,15 +35,75 @@ fn is_misspelling(name: &str, known: &str) -> bool {
         })
 }
 
+fn is_read(name: &str) -> bool {
+    OF_CLUSTER.contains(&name) || OF_HOSTS.contains(&name) || OF_ALL.contains(&name)
+}
+
 /// Returns the variable of which `name` is a misspelling, unless `name` is itself a known variable.
 fn find_meant(name: &str) -> Option<&'static str> {
-    let meant = OF_CLUSTER
-        .iter()
-        .copied()
-        .find(|known| is_misspelling(name, known))?;
-    let is_known =
-        OF_CLUSTER.contains(&name) || kubespray_variables::list_unread().contains_key(name);
+    // Ansible has many more names like these.
+    let is_ansibles =
+        |known: &str| known.starts_with("ansible_") || known.starts_with("inventory_");
+    let mut all = OF_CLUSTER.iter().chain(OF_HOSTS).chain(OF_ALL).copied();
+    let meant = all.find(|known| is_misspelling(name, known) && !is_ansibles(known))?;
+    let is_known = is_read(name) || kubespray_variables::list_unread().contains_key(name);
     (!is_known).then_some(meant)
+}
+
+/// A variable of the inventory that seems to be meant for kopsrun, but has no effect.
+pub struct UnreadVariable {
+    name: String,
+    /// The file and the line.
+    place: String,
+    /// The correction, or `None` if only the name's prefix is kopsrun's.
+    advice: Option<String>,
+}
+
+impl fmt::Display for UnreadVariable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{}: kopsrun doesn't read the variable `{}`",
+            self.place, self.name
+        )?;
+        self.advice
+            .iter()
+            .try_for_each(|advice| write!(f, "; {advice}"))
+    }
+}
+
+/// Lists each such name once, with the first place that has it. No value is rendered.
+pub fn list_unread_variables(site: &ClusterSite) -> Vec<UnreadVariable> {
+    let inventory = &site.inventory;
+    let of_all = inventory.group_vars("all").unwrap_or_default();
+    let of_groups = inventory.groups().into_iter();
+    let of_groups = of_groups.map(|group| inventory.group_vars(&group));
+    let of_hosts = inventory.hosts().into_iter();
+    let of_hosts = of_hosts.map(|host| inventory.own_vars(&host));
+
+    // Thousands of hosts share the same names.
+    let mut checked = BTreeSet::new();
+    let mut unread = Vec::new();
+    // A file that can't be read is reported where its values are needed.
+    for (name, variable) in of_groups.chain(of_hosts).flatten().flatten() {
+        if !checked.insert(name.clone()) {
+            continue;
+        }
+        let advice = if OF_ALL.contains(&name.as_str()) && !of_all.contains_key(&name) {
+            Some("set it for the group `all`".to_owned())
+        } else {
+            find_meant(&name).map(|meant| format!("did you mean {meant}?"))
+        };
+        if advice.is_some() || name.starts_with("kopsrun_") && !is_read(&name) {
+            let place = variable.place.to_string();
+            unread.push(UnreadVariable {
+                name,
+                place,
+                advice,
+            });
+        }
+    }
+    unread
 }
 
 /// Returns the names of those variables of the host that kopsrun reads. None is rendered.
@@ -53,24 +114,14 @@ pub fn list_known_variables(site: &ClusterSite, host: &str) -> BTreeSet<String> 
     names.filter(|name| is_known(name)).collect()
 }
 
-/// Refuses misspelt variables.
-///
-/// # Errors
-/// A variable of a host has nearly the name of one that kopsrun reads.
-pub fn check_variable_names(site: &ClusterSite, hosts: &[String]) -> Result<(), OperationError> {
-    // Thousands of hosts share the same hundreds of names.
-    let mut checked = BTreeSet::new();
-    for host in hosts {
-        let all = site.inventory.vars(host).unwrap_or_default();
-        let mut new = all.keys().filter(|name| checked.insert((*name).clone()));
-        if let Some((name, meant)) = new.find_map(|name| Some((name, find_meant(name)?))) {
-            let why = format!("{host} has the variable `{name}`, which kopsrun doesn't read");
-            return Err(OperationError::new(why)
-                .hint(format!("did you mean {meant}?"))
-                .hint("if it is a variable of your own, give it another name"));
-        }
+/// Refuses if a variable has nearly the name of one that kopsrun reads, or is in the wrong place.
+pub fn check_variable_names(site: &ClusterSite) -> Result<(), OperationError> {
+    let mut unread = list_unread_variables(site).into_iter();
+    match unread.find(|variable| variable.advice.is_some()) {
+        None => Ok(()),
+        Some(variable) => Err(OperationError::new(variable.to_string())
+            .hint("correct it; if it is a variable of your own, give it another name")),
     }
-    Ok(())
 }
 
 /// Returns notes on the hosts and values in the inventory that have no effect.
@@ -112,11 +163,11 @@ mod tests {
 
     #[test]
     fn only_misspellings_are_refused() {
-        let wrong = "kublet_configuration kubeadm_patch kube_addons_manifests kube_pod_subnet node_lables kube_verison kubelet_config kubeversion";
+        let wrong = "kublet_configuration kubeadm_patch kube_addons_manifests kube_pod_subnet node_lables kube_verison kubelet_config kubeversion kopsrun_store kopsrun_hostkey kubespray_dirs provisoner";
         for name in wrong.split(' ') {
             assert!(find_meant(name).is_some(), "{name}");
         }
-        let others = "kubeadm_images kubeadm_patches_dir kube_control_plane_port kubeadm_phases go_proxy _kube_version";
+        let others = "kubeadm_images kubeadm_patches_dir kube_control_plane_port kubeadm_phases go_proxy _kube_version ansible_hosts etcd_access_addresses";
         for name in others.split(' ').chain(OF_CLUSTER.iter().copied()) {
             assert_eq!(find_meant(name), None, "{name}");
         }

@@ -137,3 +137,22 @@ define_requests! {
     Upgrade(upgrade::UpgradeOptions),
     UpgradeEtcd(upgrade_etcd::EtcdUpgradeOptions),
 }
+
+impl OperationRequest {
+    /// Returns true for a planned change. A repair or a restore must not be delayed by a mere
+    /// suspicion, such as a variable that looks misspelt.
+    pub fn can_wait(&self) -> bool {
+        matches!(
+            self,
+            Self::AddNode(_)
+                | Self::Apply(_)
+                | Self::ChangeEndpoint(_)
+                | Self::Configure(_)
+                | Self::Patch(_)
+                | Self::RotateCerts(_)
+                | Self::RotateSecrets(_)
+                | Self::Upgrade(_)
+                | Self::UpgradeEtcd(_)
+        )
+    }
+}

@@ -133,7 +133,7 @@ macro_rules! define_variables {
 }
 
 define_variables! {
-    /// The names of the variables that describe a cluster. `apply` refuses their misspellings.
+    /// The names of the variables that describe a cluster.
     OF_CLUSTER {
         ACCESS_IP: String = "access_ip";
         ADDITIONAL_NO_PROXY: Json = "additional_no_proxy";
@@ -196,6 +196,13 @@ define_variables! {
         KUBERNETES_PROGRAMS: String = "kubernetes_programs";
         KUBESPRAY_DIR: String = "kubespray_dir";
         PROVISIONER: String = "provisioner";
+    }
+}
+
+define_variables! {
+    /// The names of the variables that are read from the group `all`, and for no host.
+    OF_ALL {
+        KOPSRUN_STORES: Json = "kopsrun_stores";
     }
 }
 

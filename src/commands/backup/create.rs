@@ -126,6 +126,15 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
             .hint("where each run begins with an empty home directory, as in a container, give --recipient KEY"));
     }
 
+    // The misspelt name may be that of the stores, so the set may have no copy.
+    crate::facts::inventory_names::check_variable_names(&site).map_err(|mut why| {
+        why.message = format!("the backup set was taken, but {}", why.message);
+        CliFailure {
+            kind: ExitKind::Input,
+            ..why.into()
+        }
+    })?;
+
     // Each location keeps its own newest sets, and a full store gets room only by pruning.
     if let Some(keep) = args.job.keep
         && code == 0

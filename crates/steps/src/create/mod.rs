@@ -135,7 +135,7 @@ pub fn decide(
 
     // In a rebuild, a name that looks misspelt is only a note: the lost cluster worked with this
     // inventory, and a guess must not delay its return.
-    let misspelt = match check_variable_names(&cx.site, &spec.hosts()) {
+    let misspelt = match check_variable_names(&cx.site) {
         Err(why) if seed.is_none() => return Err(why.into()),
         checked => checked.err().map(|why| format!("IGNORED: {}", why.message)),
     };

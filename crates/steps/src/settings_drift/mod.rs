@@ -129,7 +129,7 @@ impl SettingsDrift {
     ) -> PlanResult<Self> {
         let hosts = scope.hosts;
         state.compute_once(&["variable_names"], || {
-            inventory_names::check_variable_names(site, hosts)
+            inventory_names::check_variable_names(site)
         })?;
 
         let configured = state.setting_documents();

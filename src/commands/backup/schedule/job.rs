@@ -145,7 +145,10 @@ fn run_commands(
         .started
         .and_then(|then| own_run_since(then, context));
     let is_usable = run.is_some_and(|(root, id)| root.join(id).join(USABLE).exists());
-    let taken = if is_usable { Ok(()) } else { taken };
+    let taken = match taken {
+        Err((code, _)) if is_usable && code != ExitKind::Input.code() => Ok(()),
+        other => other,
+    };
     if set.manifest.lacks_essentials() {
         return taken;
     }

@@ -275,6 +275,7 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
 
     // Report a fault in the inventory or a key now, not in an unattended run.
     let site = args.operation.site_with_hosts(context)?;
+    crate::facts::inventory_names::check_variable_names(&site)?;
     let stores = site.stores.clone();
     check_self_contained(&stores, context)?;
     check_job_conflicts(args, &job, context)?;
