@@ -42,14 +42,18 @@ impl BackupAgeArgs {
 pub(crate) struct SafetyArgs {
     #[command(flatten)]
     pub backup: BackupAgeArgs,
-    /// Ansible task file to run on each node before it is changed
+    /// Ansible task file or role to run on each node before it is changed
+    ///
+    /// The default is the inventory variable kopsrun_before_node.
     #[arg(
         help_heading = "Gates and hooks",
         long = "before-node",
         value_name = "FILE"
     )]
     before: Option<PathBuf>,
-    /// Ansible task file to run on each node before it is uncordoned
+    /// Ansible task file or role to run on each node before it is uncordoned
+    ///
+    /// The default is the inventory variable kopsrun_after_node.
     #[arg(
         help_heading = "Gates and hooks",
         long = "after-node",

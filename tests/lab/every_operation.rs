@@ -67,16 +67,45 @@ fn upgrade_with_limit(cluster: &KubeCluster) {
     run(lab, "backup show latest").says(0, &["VERIFIED"]);
 }
 
+/// Runs `work` while the inventory has both hooks: a role, and a task file. They write `/root/hooks`.
+fn with_hooks(lab: &TestLab, work: impl FnOnce()) {
+    let task = "shell: echo {{ kopsrun_operation }} {{ ansible_hostname }} >>/root/hooks";
+    lab.write(
+        "roles/note/tasks/main.yml",
+        &format!("- {task}\n  become: true"),
+    );
+    let hooks = "kopsrun_before_node: roles/note\nkopsrun_after_node: roles/note/tasks/main.yml";
+    let file = lab.write("group_vars/kube_node/hooks.yml", hooks);
+    work();
+    std::fs::remove_file(file).expect("removed");
+}
+
+/// The plan of `command` must have the hook `wanted`, and not the other.
+fn assert_one_hook(lab: &TestLab, command: &str, wanted: &str) {
+    with_hooks(lab, || {
+        let plan = run(lab, &format!("{command} --plan")).text();
+        for hook in ["--before-node", "--after-node"] {
+            assert_eq!(plan.contains(hook), hook == wanted, "{plan}");
+        }
+    });
+}
+
 pub fn add_patch_heal_and_remove_workers(cluster: &mut KubeCluster) {
     cluster.0.more(&["node7"]);
     let lab = &cluster.0;
     arrange(lab, &["node1"], &["node4", "node5", "node6", "node7"], &[]);
+    assert_one_hook(lab, "add-node node7", "--after-node");
     run(lab, "add-node node7 --yes")
         .is_shown_in("nodes.md", "kopsrun add-node node7 -i inventory.yml --yes");
-    run_case!(patch_and_reboot(lab, "node7"));
+    with_hooks(lab, || run_case!(patch_and_reboot(lab, "node7")));
+    assert_eq!(
+        lab.sh("node7", "cat /root/hooks"),
+        "patch node7\npatch node7"
+    );
     run_case!(crate::healing::a_stopped_kubelet_is_started(
         cluster, "node7"
     ));
+    assert_one_hook(lab, "remove-node node6", "--before-node");
     run(lab, "remove-node node6 --yes").is_shown_in(
         "nodes.md",
         "kopsrun remove-node node6 -i inventory.yml --yes",
@@ -103,7 +132,11 @@ pub fn replace_dead_worker(cluster: &KubeCluster) {
     run(lab, "node label node4 disk=ssd");
     lab.run(&["replace", "node4"]);
     falls_silent(cluster, "node4");
-    run(lab, "replace-node node4 --yes --accept-new-host-key node4");
+    with_hooks(lab, || {
+        run(lab, "replace-node node4 --yes --accept-new-host-key node4");
+    });
+    // The first hook is for the old machine.
+    assert_eq!(lab.sh("node4", "cat /root/hooks"), "replace-node node4");
     let labelled = cluster.kubectl(&["get", "nodes", "-l", "disk=ssd", "-o", "name"]);
     assert_eq!(labelled, "node/node4\n");
 }

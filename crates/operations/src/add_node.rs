@@ -116,7 +116,12 @@ impl Operation for AddOptions {
     }
 
     fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
-        let check_hooks = |host: &String| state.check_hooks(&self.hooks, COMMAND, host);
+        let check_hooks = |host: &String| {
+            let hooks = self
+                .hooks
+                .with_inventory(&[HookMoment::After], &cx.site, host)?;
+            state.check_hooks(&hooks, COMMAND, host)
+        };
         let hooks = collect_all(self.nodes.iter().map(check_hooks));
         let facts = match self.find_member(cx) {
             Some(host) => self.decide_with_member(cx, host, state),
@@ -322,9 +327,11 @@ impl AddOptions {
         };
 
         for host in &self.nodes {
-            let hook = |moment| hooks::plan_part(&self.hooks, moment, cx, COMMAND, host);
-            parts.before_hook = hook(HookMoment::Before).followed_by(parts.before_hook);
-            parts.after_hook = parts.after_hook.followed_by(hook(HookMoment::After));
+            let before = hooks::plan_part(&self.hooks, HookMoment::Before, cx, COMMAND, host);
+            let after =
+                hooks::plan_with_inventory(&self.hooks, HookMoment::After, cx, COMMAND, host);
+            parts.before_hook = before.followed_by(parts.before_hook);
+            parts.after_hook = parts.after_hook.followed_by(after);
         }
         parts
     }

@@ -51,8 +51,10 @@ const PUBLIC_VARIABLES: [Variable<Json>; 25] = [
 ];
 
 /// The variables that a plan from a report does without, because they are about the controller.
-const CONTROLLER_VARIABLES: [&str; 3] = [
+const CONTROLLER_VARIABLES: [&str; 5] = [
     variables::INVENTORY_DIR.name(),
+    variables::KOPSRUN_AFTER_NODE.name(),
+    variables::KOPSRUN_BEFORE_NODE.name(),
     variables::KOPSRUN_HOST_KEY.name(),
     variables::KOPSRUN_STEPS.name(),
 ];

@@ -1,20 +1,21 @@
-//! Hooks: the operator's task files that run on each node before and after it is changed. They can
+//! Hooks: the operator's task files or roles that run on each node before and after it is changed. They can
 //! notify a load balancer, check an application or install system updates.
 
+use crate::cluster_site::ClusterSite;
 use crate::step::StepDefinition;
+use crate::variables::{KOPSRUN_AFTER_NODE, KOPSRUN_BEFORE_NODE};
 use crate::{OperationError, PlanPart, RunContext, tagged_playbook};
 use kopsrun_journal::RecordedRun;
 use kopsrun_runner::PlaybookRequest;
-use kopsrun_safe_types::foreign::JoinName;
+use kopsrun_safe_types::foreign::{FileName, JoinName};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The task files of `--before-node` and `--after-node`. The paths are absolute, because a run may
+/// The task files or roles of `--before-node` and `--after-node`. The paths are absolute, because a run may
 /// be resumed from another directory.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HookFiles {
     pub before: Option<PathBuf>,
@@ -40,11 +41,34 @@ pub struct HookVariables<'a> {
 }
 
 impl HookFiles {
-    fn file(&self, moment: HookMoment) -> Option<&PathBuf> {
+    pub fn file(&self, moment: HookMoment) -> Option<&PathBuf> {
         match moment {
             HookMoment::Before => self.before.as_ref(),
             HookMoment::After => self.after.as_ref(),
         }
+    }
+
+    /// Returns these hooks, and those that the inventory has for `host` at the `moments` that no
+    /// option sets. The inventory's run only around a node's time out of service: the first never on
+    /// an empty machine, and the second never on one that has left.
+    pub fn with_inventory(
+        &self,
+        moments: &[HookMoment],
+        site: &ClusterSite,
+        host: &str,
+    ) -> Result<Self, OperationError> {
+        let mut hooks = self.clone();
+        for moment in moments {
+            let (file, variable) = match moment {
+                HookMoment::Before => (&mut hooks.before, KOPSRUN_BEFORE_NODE),
+                HookMoment::After => (&mut hooks.after, KOPSRUN_AFTER_NODE),
+            };
+            if file.is_none() && site.inventory.has_host(host) {
+                let path = site.variable(host, variable)?;
+                *file = path.map(|path| site.resolve_path(host, &path));
+            }
+        }
+        Ok(hooks)
     }
 
     /// Checks both files, so that a mistake in them shows before anything is changed.
@@ -59,7 +83,7 @@ impl HookFiles {
             host,
             step: "",
         };
-        for moment in [HookMoment::Before, HookMoment::After] {
+        for moment in HookMoment::BOTH {
             if let Some(request) = self.request(moment, cx, variables)? {
                 tagged_playbook::check(request)?;
             }
@@ -105,11 +129,13 @@ impl HookFiles {
             return Ok(None);
         };
 
-        let playbook = play_of(file, moment, self.machine_is_off, &cx.run).map_err(|error| {
-            OperationError::new(format!(
-                "the playbook for the hook can't be written: {error}"
-            ))
-        })?;
+        let host = hook_variables.host;
+        let playbook =
+            play_of(file, moment, host, self.machine_is_off, &cx.run).map_err(|error| {
+                OperationError::new(format!(
+                    "the playbook for the hook can't be written: {error}"
+                ))
+            })?;
 
         let variables = tagged_playbook::vars([
             ("kopsrun_operation", json!(hook_variables.operation)),
@@ -141,9 +167,9 @@ pub fn plan_part(
     operation: &'static str,
     host: &str,
 ) -> PlanPart {
-    if hooks.file(moment).is_none() {
+    let Some(file) = hooks.file(moment) else {
         return PlanPart::default();
-    }
+    };
 
     let hook = HookStep {
         hooks: hooks.clone(),
@@ -156,8 +182,21 @@ pub fn plan_part(
     let word = moment.word();
     let step = StepDefinition::once(hook.hook_variables().step, HookStep::run_tasks)
         .title(format!("Run the --{word}-node tasks on {host}"))
-        .sentence(format!("run the task file of --{word}-node on {host}"));
+        .sentence(format!("run {} on {host}", file.display()));
     PlanPart::from_steps([step.bind_context(&Arc::new(hook))])
+}
+
+/// Works like [`plan_part`], with the inventory's hook if no option sets one.
+pub fn plan_with_inventory(
+    hooks: &HookFiles,
+    moment: HookMoment,
+    cx: &RunContext,
+    operation: &'static str,
+    host: &str,
+) -> PlanPart {
+    // The check has refused a variable that can't be read.
+    let all = hooks.with_inventory(&[moment], &cx.site, host);
+    plan_part(all.as_ref().unwrap_or(hooks), moment, cx, operation, host)
 }
 
 impl HookStep {
@@ -180,7 +219,9 @@ impl HookStep {
 }
 
 impl HookMoment {
-    fn word(self) -> &'static str {
+    pub const BOTH: [Self; 2] = [Self::Before, Self::After];
+
+    pub fn word(self) -> &'static str {
         match self {
             Self::Before => "before",
             Self::After => "after",
@@ -188,30 +229,32 @@ impl HookMoment {
     }
 }
 
-/// Writes a play that imports `file` into the run record, and returns its path. The play does not
-/// set `become`: tasks that need root set it themselves.
+/// Writes a play that imports `file` into the run record, and returns its path. A directory is a
+/// role. The play does not set `become`: tasks that need root set it themselves.
 fn play_of(
     file: &Path,
     moment: HookMoment,
+    host: &str,
     is_off: bool,
     run: &RecordedRun,
 ) -> std::io::Result<PathBuf> {
-    let name = format!("{}-node.yml", moment.word());
-    let path = run.dir().entry(&name);
+    // Nodes that are changed in parallel may have different hooks.
+    let name = FileName::made_of(&format!("{}-node-{host}.yml", moment.word())).to_string();
+    let task = if file.is_dir() {
+        json!({ "import_role": { "name": file } })
+    } else {
+        json!({ "import_tasks": file })
+    };
     let mut play = json!([{
         "name": format!("--{}-node", moment.word()),
         "hosts": "all",
-        "tasks": [{ "import_tasks": file }],
+        "tasks": [task],
     }]);
     if is_off {
         play[0]["gather_facts"] = json!(false);
         play[0]["ignore_unreachable"] = json!(true);
     }
 
-    let text = play.to_string();
-    // Write it only once: nodes that are changed in parallel read it at the same time.
-    if !fs::read(&path).is_ok_and(|existing| existing == text.as_bytes()) {
-        run.write_file(&name, text.as_bytes())?;
-    }
-    Ok(path)
+    run.write_file(&name, play.to_string().as_bytes())?;
+    Ok(run.dir().entry(&name))
 }

@@ -185,6 +185,8 @@ define_variables! {
         INVENTORY_DIR: String = "inventory_dir";
         IP: String = "ip";
         IP6: String = "ip6";
+        KOPSRUN_AFTER_NODE: String = "kopsrun_after_node";
+        KOPSRUN_BEFORE_NODE: String = "kopsrun_before_node";
         KOPSRUN_COPY_RULES: Json = "kopsrun_copy_rules";
         KOPSRUN_HOST_KEY: String = "kopsrun_host_key";
         KOPSRUN_IGNORED_COPIES: Json = "kopsrun_ignored_copies";

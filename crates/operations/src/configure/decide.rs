@@ -59,10 +59,15 @@ pub(super) fn decide(
     let control_plane = control_plane?;
     let kubelet_waves = kubelet_waves?;
 
-    let first = control_plane
-        .iter()
-        .chain(kubelet_waves.iter().flatten())
-        .next();
+    let targets = control_plane.iter().chain(kubelet_waves.iter().flatten());
+    let maintenance = if targets.clone().next().is_some() {
+        context.check_other_maintenance(nodes, state)
+    } else {
+        Ok(())
+    };
+    let hooks = context
+        .options
+        .check_hooks(COMMAND, targets, &cx.site, state);
     let drain_notes = context.check_drains(&kubelet_waves, state);
     let trial = if options.without_trial {
         Ok(PlanPart::default())
@@ -70,7 +75,8 @@ pub(super) fn decide(
         context.plan_trial(&control_plane, state)
     };
     PlanChecks::default()
-        .and(&context.check_start(first, nodes, state))
+        .and(&maintenance)
+        .and(&hooks)
         .and(&drain_notes)
         .and(&context.check_backup(state))
         .and(&trial)
@@ -78,6 +84,7 @@ pub(super) fn decide(
 
     let mut notes = drain_notes?;
     notes.extend(context.describe_api_pause());
+    notes.extend(hooks?);
     Ok(ConfigureFindings {
         context: Arc::new(context),
         notes,
@@ -261,29 +268,13 @@ impl ConfigureContext {
             .collect())
     }
 
-    /// Refuses other maintenance, and hooks that can't run. `first` is the node that changes first,
-    /// or `None` if no node changes.
-    fn check_start(
-        &self,
-        first: Option<&RollingTarget>,
-        nodes: &[Node],
-        state: &ClusterState,
-    ) -> PlanResult<()> {
-        let Some(first) = first else {
-            return Ok(());
-        };
-
-        let maintenance = state.maintenance_tools().and_then(|tools| {
-            let others = concurrent_maintenance::list_maintenance(tools, nodes, "");
-            Ok(concurrent_maintenance::refuse(
-                &others,
-                self.options.despite_others,
-            )?)
-        });
-        PlanChecks::default()
-            .and(&maintenance)
-            .and(&state.check_hooks(&self.options.hooks, COMMAND, &first.host))
-            .finish()
+    fn check_other_maintenance(&self, nodes: &[Node], state: &ClusterState) -> PlanResult<()> {
+        let others =
+            concurrent_maintenance::list_maintenance(state.maintenance_tools()?, nodes, "");
+        Ok(concurrent_maintenance::refuse(
+            &others,
+            self.options.despite_others,
+        )?)
     }
 
     /// Refuses drains that would lose pods. Returns the notes about the drains.

@@ -249,9 +249,9 @@ impl ClusterPatch<'_> {
     /// Returns the notes for the plan, and the targets in waves. Refuses if the cluster can't do
     /// without the hosts while they are patched.
     fn check_all(&self) -> PlanResult<(Vec<String>, Vec<Vec<RollingTarget>>)> {
-        let Some(first) = self.targets.first() else {
+        if self.targets.is_empty() {
             return Ok(Default::default());
-        };
+        }
         let (servers, workers): (Vec<_>, Vec<_>) = self
             .targets
             .iter()
@@ -259,8 +259,8 @@ impl ClusterPatch<'_> {
             .partition(|target| is_server(self.site, &target.host));
 
         let hooks = self
-            .state
-            .check_hooks(&self.options.hooks, COMMAND, &first.host);
+            .options
+            .check_hooks(COMMAND, &self.targets, self.site, self.state);
         let others = self.check_other_maintenance();
         let reboots = self.check_reboots();
         let pods = self.check_pods();
@@ -283,6 +283,7 @@ impl ClusterPatch<'_> {
         notes.extend(self.change.describe_held_back());
         notes.extend(pods?);
         notes.extend(server_notes?);
+        notes.extend(hooks?);
 
         let servers = self.sort_servers(servers)?.into_iter();
         let server_waves = servers.map(|target| vec![target]);

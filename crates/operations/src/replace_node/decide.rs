@@ -8,7 +8,7 @@ use kopsrun_state::{ClusterHost, ClusterState, PlanChecks, PlanResult};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::OperatorHint;
 use kopsrun_step_engine::hint::suggest_command;
-use kopsrun_step_engine::hooks::HookFiles;
+use kopsrun_step_engine::hooks::{HookFiles, HookMoment};
 use kopsrun_step_engine::{OperationError, RunContext};
 use kopsrun_steps::join::{self, JoinRequest, ReplacedNode};
 use kopsrun_steps::order::NodePlacement;
@@ -75,7 +75,12 @@ impl ReplaceOptions {
             former: &former,
         };
         let found = exchange.decide_leave_and_join();
-        let hooks = state.check_hooks(&self.hooks, COMMAND, new);
+        let hooks = self
+            .hooks
+            .with_inventory(&[HookMoment::Before], &cx.site, old)?
+            .with_inventory(&[HookMoment::After], &cx.site, new)?;
+        let has_before_hook = hooks.before.is_some();
+        let hooks = state.check_hooks(&hooks, COMMAND, new);
         PlanChecks::default().and(&found).and(&hooks).finish()?;
         let mut found = found?;
 
@@ -88,7 +93,7 @@ impl ReplaceOptions {
             });
             let routes = route::decide(cx, leaving, moves.then_some(new), state);
             found.is_old_machine_off =
-                self.hooks.before.is_some() && state.host(old).why_unreachable()?.is_some();
+                has_before_hook && state.host(old).why_unreachable()?.is_some();
             found.routes = routes?;
         }
         Ok(NodeReplacement { former, ..found })

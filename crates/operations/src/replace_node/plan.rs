@@ -42,7 +42,8 @@ impl ReplaceOptions {
                 machine_is_off: found.is_old_machine_off,
                 ..self.hooks.clone()
             };
-            parts.before_hook = hooks::plan_part(&files, HookMoment::Before, cx, COMMAND, old);
+            parts.before_hook =
+                hooks::plan_with_inventory(&files, HookMoment::Before, cx, COMMAND, old);
             let balancers = moves.then(|| UpdateBalancers {
                 cx: cx.clone(),
                 without: Some(old.to_owned()),
@@ -72,7 +73,8 @@ impl ReplaceOptions {
             .routes
             .update_keepalived()
             .followed_by(found.routes.start_keepalived(cx, new));
-        parts.after_hook = hooks::plan_part(&self.hooks, HookMoment::After, cx, COMMAND, new);
+        parts.after_hook =
+            hooks::plan_with_inventory(&self.hooks, HookMoment::After, cx, COMMAND, new);
         parts
     }
 }

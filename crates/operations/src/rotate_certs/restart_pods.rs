@@ -16,6 +16,8 @@ use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
+const COMMAND: &str = "restart-pods";
+
 struct PodRestart;
 
 async fn list_older_pods(
@@ -112,10 +114,11 @@ pub(super) fn plan_restarts(
         .collect();
     let options = rotation.options.rolling.clone();
     let all: Vec<_> = targets.iter().collect();
-    let notes = rolling::survey_pods(&all, &options.drain, state)?;
+    let mut notes = rolling::survey_pods(&all, &options.drain, state)?;
+    notes.extend(options.check_hooks(COMMAND, &targets, &rotation.cx.site, state)?);
 
     let rollout = Arc::new(RollingContext {
-        command: "restart-pods",
+        command: COMMAND,
         step_suffix: String::new(),
         cx: rotation.cx.with_new_clients(),
         options,

@@ -203,7 +203,15 @@ impl ClusterUpgrade<'_> {
         let step_files = rolls
             .iter()
             .map(|(change, rollout)| change.check_step_files(rollout, self.state));
-        collect_all(step_files)?;
+        let step_files = collect_all(step_files);
+        let targets = self.targets.values().map(|target| &target.node);
+        let rolling = &self.options.rolling;
+        let hooks = rolling.check_hooks(super::COMMAND, targets, &self.cx.site, self.state);
+        PlanChecks::default()
+            .and(&step_files)
+            .and(&hooks)
+            .finish()?;
+        notes.extend(hooks?);
         Ok(UpgradeFindings {
             notes,
             catch_up,

@@ -205,7 +205,7 @@ impl KubernetesChange {
         BundleSupply::find(cx, &hosts, BundleVersion::Required(&self.version), state)
     }
 
-    /// Checks the step files and hooks, so that a mistake is found before anything is changed.
+    /// Checks the step files, so that a mistake is found before anything is changed.
     pub(super) fn check_step_files(
         &self,
         rollout: &RollingContext,
@@ -219,7 +219,6 @@ impl KubernetesChange {
             } else if self.back {
                 return Err(kubespray_rollback_refusal().into());
             }
-            checks.push(state.check_hooks(&rollout.options.hooks, rollout.command, hosts[0]));
         }
         collect_all(checks).map(drop)
     }

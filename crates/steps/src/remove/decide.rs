@@ -17,7 +17,7 @@ use kopsrun_facts::workloads::pod_label;
 use kopsrun_facts::{concurrent_maintenance, control_plane, node, urls};
 use kopsrun_state::{ClusterHost, ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::hint::suggest_options;
-use kopsrun_step_engine::hooks::HookFiles;
+use kopsrun_step_engine::hooks::{HookFiles, HookMoment};
 use kopsrun_step_engine::{OperationError, RunContext, groups};
 use std::sync::Arc;
 
@@ -30,8 +30,18 @@ pub fn decide(
     let nodes = &select_nodes(&cx.site, options, state)?;
     let host = find_host_name(&cx.site, nodes, &options.node);
     let node = node::find(&cx.site, nodes, &host);
+    // After a drain, no hook would undo the first. The replacement of a control-plane node has run it already.
+    let is_run_earlier = options.replaced && groups::control_plane_hosts(&cx.site).contains(&host);
+    let hooks = if options.goal == RemoveGoal::Remove && !is_run_earlier {
+        options
+            .hooks
+            .with_inventory(&[HookMoment::Before], &cx.site, &host)?
+    } else {
+        options.hooks.clone()
+    };
     let options = &RemoveOptions {
         drain: ask_about_losses(cx, options, node, state)?,
+        hooks,
         node: host,
         ..options.clone()
     };

@@ -3,6 +3,7 @@
 
 #[cfg(any(test, feature = "test-support"))]
 pub mod findings_for_tests;
+mod node_hooks;
 mod preflight;
 mod sliding_window;
 pub mod steps;
@@ -216,6 +217,11 @@ pub trait NodeChange: Send + Sync {
         rollout: &'a RollingContext,
         target: &'a RollingTarget,
     ) -> ChangeResult<'a, ()>;
+
+    /// Returns false if the node stays in service, so that no hook must run.
+    fn runs_hooks(&self) -> bool {
+        true
+    }
 
     /// Lists the hosts on which the change needs the package manager.
     fn list_package_hosts(&self) -> Vec<&str> {

@@ -7,7 +7,6 @@ use crate::upgrade_etcd::running_version;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::etcd::{host_members, status};
-use kopsrun_step_engine::hooks::HookFiles;
 use kopsrun_step_engine::tagged_playbook::vars;
 use kopsrun_step_engine::{OperationError, RunContext, SharedStep};
 use kopsrun_steps::kubespray::{KubesprayCheckout, NodeUpgrade};
@@ -89,12 +88,13 @@ impl KubesprayUpgrade {
         // An earlier run may have left the wrong server. kubeadm would drop the note of that, and
         // the play for workers would delete all kube-proxy pods at once.
         self.restore_proxy_server(cx).await?;
+        let hooks = rollout.options.find_hooks(&cx.site, host)?;
         let upgrade = NodeUpgrade {
             host,
             is_control_plane: target.is_control_plane,
             first: self.first.as_deref(),
             // The files are in /tmp, and the hook may reboot.
-            repeats_downloads: node.upgrades_system || rollout.options.hooks.before.is_some(),
+            repeats_downloads: node.upgrades_system || hooks.before.is_some(),
         };
         let upgraded = node.checkout.upgrade_node(cx, self.version, upgrade).await;
         let restored = self.restore_proxy_server(cx).await;
@@ -143,7 +143,6 @@ impl KubesprayUpgrade {
             step_suffix: "-etcd".to_owned(),
             cx: cx.clone(),
             options: RollingOptions {
-                hooks: HookFiles::default(),
                 soak: Duration::ZERO,
                 ..options.clone()
             },
@@ -183,6 +182,10 @@ async fn restart_replaced(
 struct KubesprayMemberChange(Arc<KubesprayUpgrade>);
 
 impl NodeChange for KubesprayMemberChange {
+    fn runs_hooks(&self) -> bool {
+        false
+    }
+
     fn is_applied<'a>(
         &'a self,
         rollout: &'a RollingContext,

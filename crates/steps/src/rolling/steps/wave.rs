@@ -314,9 +314,11 @@ impl NodeWave {
 
     async fn hook(&self, moment: HookMoment, target: &RollingTarget) -> Result<(), OperationError> {
         let rollout = &self.rollout;
-        rollout
-            .options
-            .hooks
+        if !rollout.change.runs_hooks() {
+            return Ok(());
+        }
+        let hooks = rollout.options.find_hooks(&rollout.cx.site, &target.host)?;
+        hooks
             .run(moment, &rollout.cx, self.hook_variables(target))
             .await
     }
