@@ -63,7 +63,7 @@ impl fmt::Display for UnreadVariable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{}: kopsrun doesn't read the variable `{}`",
+            "{}: the variable `{}` is not read by kopsrun",
             self.place, self.name
         )?;
         self.advice
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn only_misspellings_are_refused() {
-        let wrong = "kublet_configuration kubeadm_patch kube_addons_manifests kube_pod_subnet node_lables kube_verison kubelet_config kubeversion kopsrun_store kopsrun_hostkey kubespray_dirs provisoner";
+        let wrong = "kublet_configuration kubeadm_patch kube_addons_manifests kube_pod_subnet node_lables kube_verison kubelet_config kubeversion kopsrun_store kopsrun_hostkey kubespay_dir provisoner";
         for name in wrong.split(' ') {
             assert!(find_meant(name).is_some(), "{name}");
         }
