@@ -206,7 +206,9 @@ pub fn cluster_is_rebuilt_after_a_fire(cluster: &KubeCluster) {
     let authority = lab.sh("node1", "cat /etc/kubernetes/pki/ca.crt");
     lab.sh(
         "node4",
-        "echo KUBELET_EXTRA_ARGS=--max-pods=77 >/etc/default/kubelet",
+        "echo KUBELET_EXTRA_ARGS=--max-pods=77 --config-dir=/etc/kubelet.d >/etc/default/kubelet; mkdir /etc/kubelet.d; \
+         echo 'nameserver 192.0.2.53' >/etc/pods-resolv.conf; \
+         printf '%s\\n' 'apiVersion: kubelet.config.k8s.io/v1beta1' 'kind: KubeletConfiguration' 'resolvConf: /etc/pods-resolv.conf' >/etc/kubelet.d/10-dns.conf",
     );
     let config = "/var/lib/kubelet/config.yaml";
     for (node, limit) in [("node1", 71), ("node4", 74)] {
@@ -246,6 +248,11 @@ pub fn cluster_is_rebuilt_after_a_fire(cluster: &KubeCluster) {
     assert_eq!(marks, "a a");
     let room = kubectl("get node node4 -o jsonpath={.status.capacity.pods}");
     assert_eq!(room, "77");
+    let live = kubectl("get --raw /api/v1/nodes/node4/proxy/configz");
+    assert!(live.contains("/etc/pods-resolv.conf"), "{live}");
+    let resolver = lab.sh("node4", "cat /etc/pods-resolv.conf");
+    assert_eq!(resolver, "nameserver 192.0.2.53");
+    lab.sh("node1", "test ! -e /etc/pods-resolv.conf");
     for (node, limit) in [("node1", 71), ("node4", 74)] {
         let live = kubectl(&format!("get --raw /api/v1/nodes/{node}/proxy/configz"));
         let setting = format!(r#""imageGCLowThresholdPercent":{limit}"#);

@@ -29,6 +29,9 @@ pub const BOOTSTRAP_KUBECONFIG: &str = "/etc/kubernetes/bootstrap-kubelet.conf";
 pub const KUBEADM_FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";
 pub const KUBEADM_KUBELET_CONFIG: &str = "/var/lib/kubelet/config.yaml";
 pub const KUBEADM_INSTANCE_CONFIG: &str = "/var/lib/kubelet/instance-config.yaml";
+/// The kubelet's `resolvConf` that kubeadm sets by itself on a machine with systemd-resolved. It belongs
+/// to the machine, and is no setting of the operator.
+pub const DETECTED_RESOLVER: &str = "/run/systemd/resolve/resolv.conf";
 /// The directory of the inventory's patches, which must be passed to each `kubeadm upgrade`.
 pub const KUBEADM_PATCHES: &str = "/etc/kubernetes/kopsrun-patches";
 /// The directory of the encryption configuration that kopsrun writes, and of the keys that a

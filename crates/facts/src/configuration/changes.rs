@@ -7,6 +7,7 @@ use super::pod::{self, FLAG, IMAGE, MOUNT, VARIABLE};
 use crate::settings::{self, SettingDifference, SettingMap, items, merge_over, to_text};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::machine::ComponentKind;
+use kopsrun_cluster::machine::layout::DETECTED_RESOLVER;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
@@ -106,8 +107,7 @@ pub(crate) fn render_kubelet(shared: &Json, live: &Json, patches: &PatchFiles) -
     if let Some(endpoint) = live.get("containerRuntimeEndpoint") {
         rendered["containerRuntimeEndpoint"] = endpoint.clone();
     }
-    if live["resolvConf"] == "/run/systemd/resolve/resolv.conf" && rendered["resolvConf"].is_null()
-    {
+    if live["resolvConf"] == DETECTED_RESOLVER && rendered["resolvConf"].is_null() {
         rendered["resolvConf"] = live["resolvConf"].clone();
     }
 

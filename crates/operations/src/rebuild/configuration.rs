@@ -7,6 +7,7 @@ use kopsrun_backup::ComponentConfig;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::PORT;
 use kopsrun_cluster::machine::ComponentKind;
+use kopsrun_cluster::machine::layout::DETECTED_RESOLVER;
 use kopsrun_cluster::machine::layout::KUBEADM_PKI;
 use kopsrun_facts::api_route::declared_endpoint::{ServerAddress, parse_endpoint};
 use kopsrun_facts::settings::items;
@@ -233,7 +234,7 @@ impl RebuildConfiguration {
         let kubelet = old.kubelet.clone().map(|mut kubelet| {
             remove_key(&mut kubelet, "providerID");
             // kubeadm sets it again on machines that have systemd-resolved.
-            if kubelet["resolvConf"] == "/run/systemd/resolve/resolv.conf" {
+            if kubelet["resolvConf"] == DETECTED_RESOLVER {
                 remove_key(&mut kubelet, "resolvConf");
             }
             kubelet

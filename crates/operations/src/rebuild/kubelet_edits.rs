@@ -2,13 +2,12 @@
 //! that its new machine gets them too.
 
 use super::configuration::is_in;
-use super::kubelet_flags::RecordedKubelets;
+use super::kubelet_flags::{RecordedKubelets, describe_adoption};
+use kopsrun_cluster::machine::layout::DETECTED_RESOLVER;
 use kopsrun_facts::configuration::group_by_text;
 use kopsrun_facts::settings::{self, SettingDifference};
 use kopsrun_facts::spec::ClusterSpec;
 use kopsrun_state::{ClusterState, PlanResult, collect_all};
-use kopsrun_step_engine::PlanImpact;
-use kopsrun_step_engine::wording::list_some;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 
@@ -42,7 +41,7 @@ impl RecordedKubelets<'_> {
             let edits = own.map(|own| list_edits(shared, own, &spec.kubelet_overrides));
             collect_all(edits.into_iter().flatten().map(|edit| {
                 let value = settings::to_text(&edit.to);
-                let fits = self.fits_value(&edit.name(), &value, state.host(host))?;
+                let fits = self.fits_value(&edit.name(), &value, spec, state.host(host))?;
                 Ok((fits, edit))
             }))
         }))?;
@@ -50,26 +49,16 @@ impl RecordedKubelets<'_> {
         let mut adopted = AdoptedKubeletEdits::default();
         let mut notes = Vec::new();
         for (host, edits) in hosts.iter().zip(sorted) {
-            let (usable, lost): (Vec<_>, Vec<_>) = edits.into_iter().partition(|(fits, _)| *fits);
-            let list_names = |edits: &[(bool, SettingDifference)]| {
-                list_some(
-                    edits
-                        .iter()
-                        .map(|(_, edit)| edit.name().escape_debug().to_string()),
-                )
-            };
-            if !lost.is_empty() {
-                let text = format!(
-                    "these kubelet settings are left out, because they have an old address or a missing path: {}",
-                    list_names(&lost)
-                );
-                notes.push((host.as_str(), PlanImpact::Lost.describe(&text)));
-            }
-            if !usable.is_empty() {
-                let names = list_names(&usable);
-                let text = format!("the kubelet gets these settings from the set: {names}");
-                notes.push((host.as_str(), text));
-                let patch = build_patch(usable.into_iter().map(|(_, edit)| edit));
+            let names = edits.iter().map(|(fits, edit)| (*fits, edit.name()));
+            let cause = "an old address or a missing path";
+            let texts = describe_adoption("settings", cause, &names.collect::<Vec<_>>());
+            notes.extend(texts.map(|text| (host.as_str(), text)));
+
+            let usable = edits
+                .into_iter()
+                .filter_map(|(fits, edit)| fits.then_some(edit));
+            let patch = build_patch(usable);
+            if patch != json!({}) {
                 adopted.by_host.insert(host.clone(), patch);
             }
         }
@@ -83,9 +72,9 @@ fn list_edits(shared: &Json, own: &Json, declared: &Json) -> Vec<SettingDifferen
     let declared = settings::list_settings(declared);
     let mut edits = settings::compare_documents(shared, own);
     edits.retain(|edit| {
-        // kubeadm sets it again on machines that have systemd-resolved.
-        let is_detected = edit.to == "/run/systemd/resolve/resolv.conf";
-        !is_detected && !is_in(MACHINE_SETTINGS, &edit.name()) && !declared.contains_key(&edit.path)
+        edit.to != DETECTED_RESOLVER
+            && !is_in(MACHINE_SETTINGS, &edit.name())
+            && !declared.contains_key(&edit.path)
     });
     edits
 }
@@ -126,6 +115,7 @@ mod tests {
         let old = RecordedKubelets {
             set: &make_backup_set(&["cp1"], &[]).manifest,
             commands: &BTreeMap::new(),
+            files: &BTreeMap::new(),
             configurations: &configurations.into(),
             addresses: &["10.0.0.1".to_owned()].into(),
         };

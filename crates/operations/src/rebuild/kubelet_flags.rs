@@ -7,11 +7,15 @@ use kopsrun_backup::ComponentConfig;
 use kopsrun_backup::manifest::SetManifest;
 use kopsrun_facts::configuration::group_by_text;
 use kopsrun_facts::spec::ClusterSpec;
+use kopsrun_safe_types::foreign::HostPath;
 use kopsrun_state::{ClusterHost, ClusterState, PlanResult, collect_all};
 use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::wording::list_some;
+use kopsrun_steps::create::SeedFile;
+use kopsrun_tools::backup::unpacked_set::{ArchivedFile, ArchivedFiles};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 /// The flags that identify a machine, or that kubeadm and kopsrun set for the new one.
 const MACHINE_FLAGS: &str = "bootstrap-kubeconfig cgroup-driver config container-runtime-endpoint hostname-override \
@@ -27,6 +31,8 @@ pub(super) struct RecordedKubelets<'a> {
     pub(super) commands: &'a BTreeMap<String, ComponentConfig>,
     /// The contents of `config.yaml`, by host.
     pub(super) configurations: &'a BTreeMap<String, Json>,
+    /// The files that flags and settings named, by host.
+    pub(super) files: &'a BTreeMap<String, ArchivedFiles>,
     /// The addresses of the old control-plane nodes.
     pub(super) addresses: &'a BTreeSet<String>,
 }
@@ -45,6 +51,7 @@ impl<'a> RecordedKubelets<'a> {
             set: &contents.set.manifest,
             commands: &contents.unpacked.kubelets,
             configurations: &contents.unpacked.kubelet_configurations,
+            files: &contents.unpacked.kubelet_files,
             addresses: &contents.cluster.addresses,
         }
     }
@@ -60,7 +67,9 @@ impl<'a> RecordedKubelets<'a> {
         hosts.retain(|host| !kept.contains(host));
         let sorted = collect_all(hosts.iter().map(|host| {
             let flags = self.list_candidates(spec, host).into_iter();
-            collect_all(flags.map(|flag| Ok((self.fits_machine(&flag, state.host(host))?, flag))))
+            collect_all(
+                flags.map(|flag| Ok((self.fits_machine(&flag, spec, state.host(host))?, flag))),
+            )
         }))?;
 
         let mut adopted = AdoptedKubeletFlags::default();
@@ -72,20 +81,12 @@ impl<'a> RecordedKubelets<'a> {
                     "the set lacks the node's own kubelet flags".to_owned(),
                 ));
             }
-            let lost = PlanImpact::Lost.describe(
-                "these kubelet flags are left out, because they have an old address, a missing path or a special character",
-            );
-            for (is_usable, text) in [
-                (true, "the kubelet gets these flags from the set"),
-                (false, &lost),
-            ] {
-                let flags = flags.iter().filter(|(fits, _)| *fits == is_usable);
-                let names =
-                    list_some(flags.map(|(_, (name, _))| format!("--{}", name.escape_debug())));
-                if !names.is_empty() {
-                    notes.push((host.as_str(), format!("{text}: {names}")));
-                }
-            }
+            let names = flags
+                .iter()
+                .map(|(fits, (name, _))| (*fits, format!("--{name}")));
+            let cause = "an old address, a missing path or a special character";
+            let texts = describe_adoption("flags", cause, &names.collect::<Vec<_>>());
+            notes.extend(texts.map(|text| (host.as_str(), text)));
 
             let usable = flags
                 .into_iter()
@@ -94,6 +95,57 @@ impl<'a> RecordedKubelets<'a> {
         }
         adopted.notes = group_by_text(notes);
         Ok(adopted)
+    }
+
+    /// Returns the files for the kubelet of each host of the `spec`, except for the `kept` workers, and
+    /// the notes that name them.
+    pub(super) fn adopt_files(
+        &self,
+        spec: &ClusterSpec,
+        kept: &[String],
+    ) -> (BTreeMap<String, Vec<SeedFile>>, Vec<String>) {
+        let mut by_host = BTreeMap::new();
+        let mut notes = Vec::new();
+        let hosts = spec.hosts();
+        for host in hosts.iter().filter(|host| !kept.contains(host)) {
+            let files = self.list_files(spec, host).filter_map(|(path, file)| {
+                Some(SeedFile {
+                    path: HostPath::new(path)?,
+                    content: file.content.clone(),
+                    mode: 0o600,
+                })
+            });
+            let files: Vec<_> = files.collect();
+            if !files.is_empty() {
+                let paths: Vec<&str> = files.iter().map(|file| &*file.path).collect();
+                let text = format!(
+                    "the kubelet gets these files from the set: {}",
+                    paths.join(", ")
+                );
+                notes.push((host.as_str(), text));
+                by_host.insert(host.clone(), files);
+            }
+        }
+        (by_host, group_by_text(notes))
+    }
+
+    /// Returns the files of the old node with this name, without those that have an old address.
+    fn list_files(
+        &self,
+        spec: &ClusterSpec,
+        host: &str,
+    ) -> impl Iterator<Item = (&String, &ArchivedFile)> {
+        let mut own = self.files.get(host);
+        own.take_if(|_| self.is_promoted(spec, host));
+        own.into_iter()
+            .flatten()
+            .filter(|(_, file)| self.is_portable(file))
+    }
+
+    fn is_portable(&self, file: &ArchivedFile) -> bool {
+        let text = String::from_utf8_lossy(file.content.expose());
+        // A resolver's address stays valid, but the kubelet can't listen on an old one.
+        !text.contains("KubeletConfiguration") || !names_any(&text, self.addresses)
     }
 
     /// Returns true if `host` becomes a control-plane node, but was none. It gets nothing of its own
@@ -126,21 +178,26 @@ impl<'a> RecordedKubelets<'a> {
     }
 
     /// Returns false if the kubelet of the new machine could not start with the flag.
-    fn fits_machine(&self, flag: &KubeletFlag, host: ClusterHost<'_>) -> PlanResult<bool> {
+    fn fits_machine(
+        &self,
+        flag: &KubeletFlag,
+        spec: &ClusterSpec,
+        host: ClusterHost<'_>,
+    ) -> PlanResult<bool> {
         let (name, value) = flag;
         // kubeadm writes all flags into one variable, which systemd splits again.
         let is_plain = |c: char| c.is_ascii_graphic() && !"\"'\\$`".contains(c);
-        Ok(
-            name.chars().chain(value.chars()).all(is_plain)
-                && self.fits_value(name, value, host)?,
-        )
+        Ok(name.chars().chain(value.chars()).all(is_plain)
+            && self.fits_value(name, value, spec, host)?)
     }
 
-    /// Returns false if `value` has the address of an old machine, or is a path that `host` lacks.
+    /// Returns false if `value` has the address of an old machine, or is a path that neither `host` nor
+    /// the set has.
     pub(super) fn fits_value(
         &self,
         name: &str,
         value: &str,
+        spec: &ClusterSpec,
         host: ClusterHost<'_>,
     ) -> PlanResult<bool> {
         if names_any(value, self.addresses) {
@@ -158,8 +215,29 @@ impl<'a> RecordedKubelets<'a> {
             return Ok(false);
         }
         let is_cgroup = name.to_lowercase().contains("cgroup");
-        Ok(!value.starts_with('/') || is_cgroup || host.has_path(value)?)
+        let mut files = self.list_files(spec, host.name);
+        let is_in_set = files.any(|(path, _)| Path::new(path).starts_with(value));
+        Ok(!value.starts_with('/') || is_cgroup || is_in_set || host.has_path(value)?)
     }
+}
+
+/// Returns the notes on a kubelet's flags or settings. Each of the `names` comes with whether it is kept.
+pub(super) fn describe_adoption(
+    kind: &str,
+    cause: &str,
+    names: &[(bool, String)],
+) -> impl Iterator<Item = String> + use<> {
+    let describe = |is_kept: bool, text: String| {
+        let names = names.iter().filter(|(fits, _)| *fits == is_kept);
+        let names = list_some(names.map(|(_, name)| name.escape_debug().to_string()));
+        (!names.is_empty()).then(|| format!("{text}: {names}"))
+    };
+    let lost = format!("these kubelet {kind} are left out, because they have {cause}");
+    let notes = [
+        describe(true, format!("the kubelet gets these {kind} from the set")),
+        describe(false, PlanImpact::Lost.describe(lost)),
+    ];
+    notes.into_iter().flatten()
 }
 
 /// Returns the flags that an operator has given the kubelet.
@@ -198,14 +276,21 @@ mod tests {
                 ),
                 (
                     "w1",
-                    "--node-ip=10.0.0.5 --address=10.0.0.5 --config-dir=/gone --v=2",
+                    "--node-ip=10.0.0.5 --address=10.0.0.5 --config-dir=/gone --tls-cert-file=/own.crt",
                 ),
                 ("w2", "--anonymous-auth=true"),
                 ("w3", "--v=4"),
             ]
             .map(|(host, flags)| (host.to_owned(), command(flags))),
         );
+        let file = || ArchivedFile {
+            content: kopsrun_safe_types::secret::Secret::new(Vec::new()),
+            mode: 0o600,
+        };
+        let files =
+            ["w1", "w2"].map(|host| (host.to_owned(), [("/own.crt".to_owned(), file())].into()));
         let old = RecordedKubelets {
+            files: &files.into(),
             set: &make_backup_set(&["cp1"], &[]).manifest,
             commands: &commands,
             configurations: &BTreeMap::new(),
@@ -233,7 +318,10 @@ mod tests {
             list("cp1"),
             "cloud-provider=external max-pods=50 node-labels=rack=a"
         );
-        assert_eq!(list("w1"), "cloud-provider=external v=2");
+        assert_eq!(list("w1"), "cloud-provider=external tls-cert-file=/own.crt");
+        // A worker that becomes a control-plane node gets none of its files.
+        let (files, _) = old.adopt_files(&spec, &[]);
+        assert_eq!(files.keys().collect::<Vec<_>>(), ["w1"]);
         assert_eq!([list("cp2"), list("w2")], ["cloud-provider=external"; 2]);
         assert!(!adopted.by_host.contains_key("w3"));
         let left_out = adopted.notes.last().expect("a note");

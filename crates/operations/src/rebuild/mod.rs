@@ -134,6 +134,7 @@ impl Operation for RebuildOptions {
         let flags = kubelets.adopt_flags(&spec, &kept.list_hosts(), state)?;
         let shared = contents.cluster.kubelet.clone().unwrap_or_default();
         let edits = kubelets.adopt_edits(&shared, &spec, &kept.list_hosts(), state)?;
+        let (kubelet_files, file_notes) = kubelets.adopt_files(&spec, &kept.list_hosts());
         let notes = [
             compare_with_set(&cx.site, &contents, &spec, state)?,
             versions?,
@@ -141,6 +142,7 @@ impl Operation for RebuildOptions {
             configuration.notes,
             flags.notes,
             edits.notes,
+            file_notes,
             contents.notes.clone(),
             seed_files::describe_outside(&files),
         ];
@@ -166,6 +168,7 @@ impl Operation for RebuildOptions {
             proxy_configuration: rebuild_context.contents.cluster.proxy.clone(),
             kubelet_flags: rebuild_context.kubelet_flags.clone(),
             kubelet_edits: edits.by_host,
+            kubelet_files,
             files,
             kept_workers: rebuild_context.kept.list_hosts(),
             keeps_etcd,

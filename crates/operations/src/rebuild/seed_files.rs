@@ -405,6 +405,7 @@ mod tests {
         let cluster = TestCluster::new();
         let set = make_set_with_keys();
         let unpacked = UnpackedSet {
+            kubelet_files: Default::default(),
             snapshot: PlainFile::create(&cluster.cx.site.backups)
                 .expect("a file")
                 .0,

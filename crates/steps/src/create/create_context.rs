@@ -29,6 +29,7 @@ pub(super) struct PlannedNode {
     pub(super) registration: NodeRegistration,
     pub(super) marks: NodeMarks,
     pub(super) files: DeclaredNodeFiles,
+    pub(super) kubelet_files: Vec<SeedFile>,
 }
 
 pub(super) struct CreateContext {
@@ -95,6 +96,7 @@ impl PlannedNode {
             },
             marks,
             files,
+            kubelet_files: seed.kubelet_files.get(host).cloned().unwrap_or_default(),
         })
     }
 }

@@ -40,7 +40,8 @@ pub const STEP_FILE: &str = "create-cluster.yml";
 /// leaves the mark of an unfinished creation.
 const RESET: &str = "kubeadm reset && rm -rf /etc/cni/net.d /var/lib/kopsrun/create && reboot";
 
-/// A file for all control-plane machines. Root owns it.
+/// A file for a new machine. Root owns it.
+#[derive(Clone)]
 pub struct SeedFile {
     pub path: HostPath,
     /// The content. If it is empty, the file only has to exist, and an existing file is kept.
@@ -68,6 +69,9 @@ pub struct ClusterSeed {
     pub kubelet_flags: std::collections::BTreeMap<String, Vec<(String, String)>>,
     /// A merge patch for the kubelet's configuration of each host that has one.
     pub kubelet_edits: std::collections::BTreeMap<String, Json>,
+    /// The files that the kubelet of each host names. One that the machine has stays as it is.
+    pub kubelet_files: std::collections::BTreeMap<String, Vec<SeedFile>>,
+    /// The files for all control-plane machines.
     pub files: Vec<SeedFile>,
     /// The workers that belong to the cluster already. The creation neither asks nor changes them.
     pub kept_workers: Vec<String>,

@@ -10,6 +10,7 @@ fn make_context(cluster: &TestCluster) -> CreateContext {
     let spec = ClusterSpec::read(&cluster.cx.site).expect("a spec");
     let version = spec.require_version().expect("a version");
     let nodes = spec.hosts().into_iter().map(|host| PlannedNode {
+        kubelet_files: Vec::new(),
         host: host.clone(),
         registration: NodeRegistration {
             address: host.replace("node", "10.0.0."),

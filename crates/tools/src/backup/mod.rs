@@ -6,6 +6,7 @@ mod drill_api_server;
 mod drill_host;
 pub mod fetch;
 pub mod inspect_backup;
+mod kubelet_files;
 pub mod prune;
 pub mod record;
 pub mod safety_set;

@@ -4,6 +4,7 @@
 //! These files are stored in the nodes' archives, below a directory that no node has. So they are
 //! encrypted with the archives, which matters because a manifest may contain a Secret.
 
+use super::kubelet_files;
 use futures::future::join_all;
 use kopsrun_backup::AddedFiles;
 use kopsrun_cluster::RemoteHost;
@@ -122,16 +123,25 @@ pub(crate) async fn collect_files(
         .iter()
         .filter(|remote| nodes.contains(&remote.name))
         .collect();
-    let read = remotes
-        .iter()
-        .map(|remote| InstalledSoftware::read_if(remote, IS_KUBEADM_NODE));
-    for (remote, software) in remotes.iter().zip(join_all(read).await) {
+    let read = remotes.iter().map(async |remote| {
+        let software = InstalledSoftware::read_if(remote, IS_KUBEADM_NODE);
+        tokio::join!(software, kubelet_files::read_named_files(remote))
+    });
+    for (remote, (software, named)) in remotes.iter().zip(join_all(read).await) {
+        let host = &remote.name;
         match software {
-            Ok(software) if software == InstalledSoftware::default() => {}
+            Ok(software) if software == InstalledSoftware::default() => continue,
             Ok(software) => {
-                files.insert(remote.name.clone(), vec![json_file(NODE_FILE, &software)]);
+                files.insert(host.clone(), vec![json_file(NODE_FILE, &software)]);
             }
-            Err(why) => warn(&format!("the packages of {}", remote.name), &why.message),
+            Err(why) => {
+                warn(&format!("the packages of {host}"), &why.message);
+                continue;
+            }
+        }
+        match named {
+            Ok(named) => files.entry(host.clone()).or_default().extend(named),
+            Err(why) => warn(&format!("the kubelet's own files of {host}"), &why.message),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Verifies and decrypts the parts of a backup set from which a control plane can be made again.
 
+use super::kubelet_files::{ARCHIVE_DIR, is_kubelet_setting, read_kubelet};
 use super::record::{self, CONFIG_MAPS, ClusterSoftware, InstalledSoftware};
 use super::snapshot;
 use kopsrun_backup::manifest::{EntryKind, SnapshotManifest};
@@ -8,7 +9,7 @@ use kopsrun_backup::{
     ApiServerFile, ApiServerFiles, BackupSet, ComponentConfig, DecryptionKeys, PlainFile, archive,
 };
 use kopsrun_cluster::etcd::kube_object;
-use kopsrun_cluster::machine::layout::{KUBEADM_FLAGS, KUBEADM_KUBELET_CONFIG};
+use kopsrun_cluster::machine::layout::KUBEADM_KUBELET_CONFIG;
 use kopsrun_facts::settings;
 use kopsrun_safe_types::secret::Secret;
 use kopsrun_step_engine::OperationError;
@@ -16,16 +17,6 @@ use kopsrun_step_engine::hint::suggest_command;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::path::Path;
-
-/// The kubelet's unit as kubeadm's packages configure it. A set has only the operator's drop-ins.
-const KUBELET_UNIT_TEXT: &str =
-    "ExecStart=/usr/bin/kubelet $KUBELET_KUBEADM_ARGS $KUBELET_EXTRA_ARGS\n";
-const KUBELET_DROP_INS: &str = "/etc/systemd/system/kubelet.service.d/";
-const KUBELET_VARIABLE_FILES: [&str; 3] = [
-    KUBEADM_FLAGS,
-    "/etc/default/kubelet",
-    "/etc/sysconfig/kubelet",
-];
 
 /// A file of a node's archive.
 pub struct ArchivedFile {
@@ -51,6 +42,8 @@ pub struct UnpackedSet {
     pub kubelets: BTreeMap<String, ComponentConfig>,
     /// The contents of the old kubelets' `config.yaml`, by host.
     pub kubelet_configurations: BTreeMap<String, Json>,
+    /// The files that the old kubelets' flags and settings named, by host.
+    pub kubelet_files: BTreeMap<String, ArchivedFiles>,
     /// A message for each archive of a node that can't be read.
     pub damaged_archives: Vec<String>,
 }
@@ -108,6 +101,7 @@ impl UnpackedSet {
             software: BTreeMap::new(),
             kubelets: BTreeMap::new(),
             kubelet_configurations: BTreeMap::new(),
+            kubelet_files: BTreeMap::new(),
             images: recorded.images,
             command: api_server.command,
             snapshot,
@@ -122,9 +116,7 @@ impl UnpackedSet {
     /// noted, because a cluster can be made without them.
     fn read_nodes(&mut self, set: &BackupSet, keys: &DecryptionKeys) {
         let is_wanted = |path: &str| {
-            [record::NODE_FILE, KUBEADM_KUBELET_CONFIG].contains(&path)
-                || KUBELET_VARIABLE_FILES.contains(&path)
-                || is_kubelet_drop_in(path)
+            path == record::NODE_FILE || is_kubelet_setting(path) || path.starts_with(ARCHIVE_DIR)
         };
         for archive in &set.manifest.nodes {
             if !archive.files.iter().any(|file| is_wanted(&file.path)) {
@@ -143,12 +135,20 @@ impl UnpackedSet {
                 self.software
                     .insert(host.clone(), parse_record(&files, record::NODE_FILE));
             }
+            let contents = files.iter();
+            let contents = contents.map(|(path, file)| (&**path, &**file.content.expose()));
+            let command = read_kubelet(&contents.collect());
             self.kubelets
-                .extend(read_kubelet(&files).map(|command| (host.clone(), command)));
+                .extend(command.map(|command| (host.clone(), command)));
             let file = files.get(KUBEADM_KUBELET_CONFIG);
             let document = file.and_then(|file| settings::parse_document(file.content.expose()));
             self.kubelet_configurations
                 .extend(document.map(|document| (host.clone(), document)));
+
+            let named = files.into_iter().filter_map(|(path, file)| {
+                Some((path.strip_prefix(ARCHIVE_DIR)?.to_owned(), file))
+            });
+            self.kubelet_files.insert(host.clone(), named.collect());
         }
     }
 }
@@ -177,26 +177,6 @@ fn parse_record<T: serde::de::DeserializeOwned + Default>(files: &ArchivedFiles,
         .get(path)
         .and_then(|file| serde_json::from_slice(file.content.expose()).ok());
     parsed.unwrap_or_default()
-}
-
-fn is_kubelet_drop_in(path: &str) -> bool {
-    path.starts_with(KUBELET_DROP_INS) && path.strip_suffix(".conf").is_some()
-}
-
-/// Returns the command of a node's kubelet, or `None` if the files are not those of a kubeadm node.
-fn read_kubelet(files: &ArchivedFiles) -> Option<ComponentConfig> {
-    files.get(KUBEADM_FLAGS)?;
-    let read =
-        |path: &str| Some(String::from_utf8_lossy(files.get(path)?.content.expose()).into_owned());
-
-    let drop_ins = files.keys().filter(|path| is_kubelet_drop_in(path));
-    let drop_ins: Vec<_> = drop_ins.filter_map(|path| read(path)).collect();
-    let unit = KUBELET_UNIT_TEXT.to_owned() + &drop_ins.join("\n");
-    let variables: Vec<_> = KUBELET_VARIABLE_FILES
-        .into_iter()
-        .filter_map(read)
-        .collect();
-    ComponentConfig::from_unit(&unit, &variables, "kubelet")
 }
 
 /// Reads the document under `key` of the ConfigMap `name` in kube-system, from `recorded` or else
@@ -228,45 +208,4 @@ pub fn parse_mapping(text: &[u8], what: &str) -> Result<Json, OperationError> {
         OperationError::new(format!("{what} in the backup set is not a YAML mapping"))
             .hint(suggest_command("choose another set", "kopsrun backup list"))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_kubelet_has_the_flags_of_kubeadm_and_of_the_operator() {
-        let list_flags = |path: &str, text: &str| {
-            let files = [
-                (KUBEADM_FLAGS, "KUBELET_KUBEADM_ARGS=\"--v=2\"\n"),
-                (path, text),
-            ];
-            let files = files.map(|(path, text)| {
-                let content = Secret::new(text.as_bytes().to_vec());
-                (
-                    path.to_owned(),
-                    ArchivedFile {
-                        content,
-                        mode: 0o600,
-                    },
-                )
-            });
-            let flags = read_kubelet(&files.into())
-                .expect("a kubelet")
-                .flags
-                .into_iter();
-            flags
-                .map(|(name, value)| format!("{name}={value}"))
-                .collect::<Vec<_>>()
-        };
-
-        let variable = "KUBELET_EXTRA_ARGS=--max-pods=50";
-        assert_eq!(
-            list_flags("/etc/default/kubelet", variable),
-            ["v=2", "max-pods=50"]
-        );
-        let drop_in = format!("{KUBELET_DROP_INS}20-own.conf");
-        let text = format!("[Service]\nEnvironment={variable}");
-        assert_eq!(list_flags(&drop_in, &text), ["v=2", "max-pods=50"]);
-    }
 }

@@ -84,6 +84,11 @@ async fn run(creation: &CreateContext) -> Result<String, OperationError> {
                 write_file(&remote, &path, text.as_bytes()).await?;
             }
         }
+        for file in &node.kubelet_files {
+            if remote.stat(&file.path).await?.is_none() {
+                write_file(&remote, &file.path, file.content.expose()).await?;
+            }
+        }
         for file in files {
             write_file(&remote, &file.path, file.content.expose()).await?;
         }
