@@ -67,14 +67,15 @@ fn upgrade_with_limit(cluster: &KubeCluster) {
     run(lab, "backup show latest").says(0, &["VERIFIED"]);
 }
 
-/// Runs `work` while the inventory has both hooks: a role, and a task file. They write `/root/hooks`.
+/// Runs `work` while the inventory has both hooks: a role, and a playbook. They write `/root/hooks`.
 fn with_hooks(lab: &TestLab, work: impl FnOnce()) {
     let task = "shell: echo {{ kopsrun_operation }} {{ ansible_hostname }} >>/root/hooks";
     lab.write(
         "roles/note/tasks/main.yml",
         &format!("- {task}\n  become: true"),
     );
-    let hooks = "kopsrun_before_node: roles/note\nkopsrun_after_node: roles/note/tasks/main.yml";
+    lab.write("after.yml", "- hosts: kube_node\n  roles: [note]");
+    let hooks = "kopsrun_before_node: roles/note\nkopsrun_after_node: after.yml";
     let file = lab.write("group_vars/kube_node/hooks.yml", hooks);
     work();
     std::fs::remove_file(file).expect("removed");

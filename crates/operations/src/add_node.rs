@@ -45,6 +45,8 @@ pub(crate) struct AddFindings {
     nodes: Option<NewNodes>,
     /// The findings for the etcd member, or `None` if no host to add is in the group `etcd`.
     member: Option<MemberFindings>,
+    /// The hooks of each host to add, in the order of the options.
+    hooks: Vec<HookFiles>,
 }
 
 enum NewNodes {
@@ -120,7 +122,7 @@ impl Operation for AddOptions {
             let hooks = self
                 .hooks
                 .with_inventory(&[HookMoment::After], &cx.site, host)?;
-            state.check_hooks(&hooks, COMMAND, host)
+            state.check_hooks(&hooks, COMMAND, host).map(|()| hooks)
         };
         let hooks = collect_all(self.nodes.iter().map(check_hooks));
         let facts = match self.find_member(cx) {
@@ -130,15 +132,22 @@ impl Operation for AddOptions {
                 .map(|nodes| AddFindings {
                     nodes: Some(nodes),
                     member: None,
+                    hooks: Vec::new(),
                 }),
         };
 
         PlanChecks::default().and(&hooks).and(&facts).finish()?;
-        facts
+        Ok(AddFindings {
+            hooks: hooks?,
+            ..facts?
+        })
     }
 
     fn plan(&self, cx: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
-        let nodes = facts.nodes.as_ref().map(|found| self.plan_nodes(cx, found));
+        let nodes = facts
+            .nodes
+            .as_ref()
+            .map(|found| self.plan_nodes(cx, found, &facts.hooks));
         let (title, member) = match &facts.member {
             Some(member) => (member.title.clone(), member.plan_parts()),
             None => (
@@ -211,6 +220,7 @@ impl AddOptions {
         Ok(AddFindings {
             nodes,
             member: Some(member),
+            hooks: Vec::new(),
         })
     }
 
@@ -245,7 +255,9 @@ impl AddOptions {
             has_member: true,
             is_unconfirmed,
         };
-        let found = replacement.decide_node(cx, machine, state)?;
+        let mut found = replacement.decide_node(cx, machine, state)?;
+        // `plan_nodes` adds the hooks of a new node.
+        found.hooks = HookFiles::default();
         Ok(NewNodes::Replace(Box::new((replacement, found))))
     }
 
@@ -299,7 +311,7 @@ impl AddOptions {
             .find(|host| control_plane_hosts.contains(host))
     }
 
-    fn plan_nodes(&self, cx: &RunContext, found: &NewNodes) -> NodeParts {
+    fn plan_nodes(&self, cx: &RunContext, found: &NewNodes, all_hooks: &[HookFiles]) -> NodeParts {
         let mut parts = match found {
             NewNodes::Replace(replacement) => replacement.0.plan_node(cx, &replacement.1),
             NewNodes::Join(joining, routes) => {
@@ -326,10 +338,14 @@ impl AddOptions {
             }
         };
 
-        for host in &self.nodes {
-            let before = hooks::plan_part(&self.hooks, HookMoment::Before, cx, COMMAND, host);
-            let after =
-                hooks::plan_with_inventory(&self.hooks, HookMoment::After, cx, COMMAND, host);
+        for (index, (host, files)) in self.nodes.iter().zip(all_hooks).enumerate() {
+            let suffix = if index == 0 {
+                String::new()
+            } else {
+                format!("-{host}")
+            };
+            let [before, after] = HookMoment::BOTH
+                .map(|moment| hooks::plan_part(files, moment, cx, COMMAND, host, &suffix));
             parts.before_hook = before.followed_by(parts.before_hook);
             parts.after_hook = parts.after_hook.followed_by(after);
         }
@@ -359,11 +375,34 @@ mod tests {
         let facts = AddFindings {
             nodes: Some(NewNodes::Join(Some(joining), RouteFindings::default())),
             member: None,
+            hooks: Vec::new(),
         };
         assert_plan(
             "add-workers",
             &draw_operation(&cluster, &add(&hosts), &facts),
         );
+    }
+
+    /// A record in which one step has started twice can't be resumed.
+    #[test]
+    fn the_hooks_of_two_nodes_are_two_steps() {
+        let cluster = TestCluster::new();
+        let files = HookFiles {
+            after: Some("/after.yml".into()),
+            ..HookFiles::default()
+        };
+        let found = NewNodes::Join(None, RouteFindings::default());
+
+        let parts =
+            add(&["node6", "node7"]).plan_nodes(&cluster.cx, &found, &[files.clone(), files]);
+
+        let ids: Vec<_> = parts
+            .after_hook
+            .planned
+            .iter()
+            .map(|step| &step.id)
+            .collect();
+        assert_eq!(ids, ["after-node", "after-node-node7"]);
     }
 
     #[test]
@@ -378,6 +417,7 @@ mod tests {
         let facts = AddFindings {
             nodes: Some(NewNodes::Join(Some(joining), RouteFindings::default())),
             member: Some(MemberFindings::for_test(&cluster, &request, "++")),
+            hooks: Vec::new(),
         };
         assert_plan(
             "add-control-plane",

@@ -1,19 +1,20 @@
-//! Hooks: the operator's task files or roles that run on each node before and after it is changed. They can
+//! Hooks: the operator's task files, roles or playbooks that run on each node before and after it is changed. They can
 //! notify a load balancer, check an application or install system updates.
 
 use crate::cluster_site::ClusterSite;
 use crate::step::StepDefinition;
 use crate::variables::{KOPSRUN_AFTER_NODE, KOPSRUN_BEFORE_NODE};
-use crate::{OperationError, PlanPart, RunContext, tagged_playbook};
-use kopsrun_journal::RecordedRun;
-use kopsrun_runner::PlaybookRequest;
+use crate::{OperationError, PlanPart, RunContext, groups, tagged_playbook};
+use kopsrun_journal::{EventSink, RecordedRun};
+use kopsrun_language::yaml;
+use kopsrun_runner::{GatheringPolicy, PlayListing, PlaybookRequest};
 use kopsrun_safe_types::foreign::{FileName, JoinName};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The task files or roles of `--before-node` and `--after-node`. The paths are absolute, because a run may
+/// The task files, roles or playbooks of `--before-node` and `--after-node`. The paths are absolute, because a run may
 /// be resumed from another directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
@@ -23,6 +24,10 @@ pub struct HookFiles {
     /// True if the machine is powered off, so only tasks that are delegated to other hosts can run.
     #[serde(skip)]
     pub machine_is_off: bool,
+    /// True if `before` is the inventory's. Nobody has asked for it in this run, so it must not keep a
+    /// dead machine in the cluster.
+    #[serde(skip)]
+    pub is_before_implicit: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,6 +73,7 @@ impl HookFiles {
                 *file = path.map(|path| site.resolve_path(host, &path));
             }
         }
+        hooks.is_before_implicit |= hooks.before != self.before;
         Ok(hooks)
     }
 
@@ -85,6 +91,7 @@ impl HookFiles {
         };
         for moment in HookMoment::BOTH {
             if let Some(request) = self.request(moment, cx, variables)? {
+                check_plays(&cx.site, &request)?;
                 tagged_playbook::check(request)?;
             }
         }
@@ -108,15 +115,21 @@ impl HookFiles {
         } else {
             tagged_playbook::UnreachedDelegate::AsThePlaySays
         };
-        tagged_playbook::play(
-            &cx.site,
-            &cx.run,
-            &request,
-            hook_variables.host,
-            &what,
-            unreached,
-        )
-        .await
+        let host = hook_variables.host;
+        match tagged_playbook::play(&cx.site, &cx.run, &request, host, &what, unreached).await {
+            Err(why)
+                if self.machine_is_off
+                    && self.is_before_implicit
+                    && moment == HookMoment::Before =>
+            {
+                let text = format!(
+                    "{KOPSRUN_BEFORE_NODE} has failed for a machine that is powered off, so do the rest of its work yourself: {why}"
+                );
+                cx.warn(None, text);
+                Ok(())
+            }
+            played => played,
+        }
     }
 
     fn request(
@@ -130,12 +143,15 @@ impl HookFiles {
         };
 
         let host = hook_variables.host;
-        let playbook =
+        let playbook = if is_playbook(file) {
+            file.clone()
+        } else {
             play_of(file, moment, host, self.machine_is_off, &cx.run).map_err(|error| {
                 OperationError::new(format!(
                     "the playbook for the hook can't be written: {error}"
                 ))
-            })?;
+            })?
+        };
 
         let variables = tagged_playbook::vars([
             ("kopsrun_operation", json!(hook_variables.operation)),
@@ -145,6 +161,9 @@ impl HookFiles {
         let mut request =
             tagged_playbook::request(&cx.site, playbook, hook_variables.host, variables);
         request.host_is_off = self.machine_is_off;
+        if self.machine_is_off {
+            request.facts.gathering = GatheringPolicy::Explicit;
+        }
         Ok(Some(request))
     }
 }
@@ -158,14 +177,15 @@ struct HookStep {
     host: String,
 }
 
-/// Returns the step that runs the hook of `moment`, or an empty part if the operator gave no file
-/// for it. Call [`HookFiles::check`] first.
+/// Returns the step that runs the hook of `moment`, or an empty part if there is none. Call
+/// [`HookFiles::check`] first. The step's id ends with `suffix`, which tells the hosts of a plan apart.
 pub fn plan_part(
     hooks: &HookFiles,
     moment: HookMoment,
     cx: &RunContext,
     operation: &'static str,
     host: &str,
+    suffix: &str,
 ) -> PlanPart {
     let Some(file) = hooks.file(moment) else {
         return PlanPart::default();
@@ -180,23 +200,10 @@ pub fn plan_part(
     };
 
     let word = moment.word();
-    let step = StepDefinition::once(hook.hook_variables().step, HookStep::run_tasks)
+    let step = StepDefinition::once(&format!("{word}-node{suffix}"), HookStep::run_tasks)
         .title(format!("Run the --{word}-node tasks on {host}"))
         .sentence(format!("run {} on {host}", file.display()));
     PlanPart::from_steps([step.bind_context(&Arc::new(hook))])
-}
-
-/// Works like [`plan_part`], with the inventory's hook if no option sets one.
-pub fn plan_with_inventory(
-    hooks: &HookFiles,
-    moment: HookMoment,
-    cx: &RunContext,
-    operation: &'static str,
-    host: &str,
-) -> PlanPart {
-    // The check has refused a variable that can't be read.
-    let all = hooks.with_inventory(&[moment], &cx.site, host);
-    plan_part(all.as_ref().unwrap_or(hooks), moment, cx, operation, host)
 }
 
 impl HookStep {
@@ -227,6 +234,46 @@ impl HookMoment {
             Self::After => "after",
         }
     }
+}
+
+/// Returns true if `file` is a list of plays. Any other file is taken for tasks, and is reported as
+/// such if it can't be read.
+fn is_playbook(file: &Path) -> bool {
+    let text = std::fs::read_to_string(file).unwrap_or_default();
+    let parsed = yaml::parse_one(&text, &file.into(), &mut Vec::new());
+    let document = parsed.and_then(|node| node.value());
+    document.is_ok_and(|document| {
+        let first = &document.to_json()[0];
+        let mut keys = first.as_object().into_iter().flatten().map(|(key, _)| key);
+        keys.any(|key| key == "hosts" || key.ends_with("import_playbook"))
+    })
+}
+
+/// Refuses a play that would never run. A hook is limited to its node, as with `--limit`.
+fn check_plays(site: &ClusterSite, request: &PlaybookRequest) -> Result<(), OperationError> {
+    let mut request = request.clone();
+    request.limit = None;
+    let listings = kopsrun_runner::list(&request);
+    let listings = listings.map_err(|error| tagged_playbook::describe_faults(&error))?;
+
+    let mut nodes = groups::control_planes_and_workers(site);
+    nodes.extend(groups::etcd_hosts(site));
+    for listing in listings {
+        let mut plays = listing.plays.iter();
+        // A group without hosts may get some later.
+        let is_idle = |play: &&PlayListing| {
+            !play.hosts.is_empty() && !play.hosts.iter().any(|host| nodes.contains(host))
+        };
+        if let Some(play) = plays.find(is_idle) {
+            return Err(OperationError::new(format!(
+                "{}: the play '{}' would never run: a hook runs only on its node",
+                listing.playbook.display(),
+                play.name
+            ))
+            .hint("give the play the hosts `all`, and its tasks `delegate_to`"));
+        }
+    }
+    Ok(())
 }
 
 /// Writes a play that imports `file` into the run record, and returns its path. A directory is a

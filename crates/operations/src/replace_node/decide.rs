@@ -75,14 +75,21 @@ impl ReplaceOptions {
             former: &former,
         };
         let found = exchange.decide_leave_and_join();
-        let hooks = self
+        let mut hooks = self
             .hooks
             .with_inventory(&[HookMoment::Before], &cx.site, old)?
             .with_inventory(&[HookMoment::After], &cx.site, new)?;
-        let has_before_hook = hooks.before.is_some();
-        let hooks = state.check_hooks(&hooks, COMMAND, new);
-        PlanChecks::default().and(&found).and(&hooks).finish()?;
+        let loaded = state.check_hooks(&hooks, COMMAND, new);
+        PlanChecks::default().and(&found).and(&loaded).finish()?;
         let mut found = found?;
+
+        // The inventory's first hook is for the old machine, and another one has its address.
+        if hooks.is_before_implicit
+            && found.join.is_some()
+            && found.placement == NodePlacement::NewMachine
+        {
+            hooks.before = None;
+        }
 
         // This reads all hosts, and waits for those that are down. So it follows the other refusals.
         if is_control_plane {
@@ -92,11 +99,15 @@ impl ReplaceOptions {
                 former: &former,
             });
             let routes = route::decide(cx, leaving, moves.then_some(new), state);
-            found.is_old_machine_off =
-                has_before_hook && state.host(old).why_unreachable()?.is_some();
+            hooks.machine_is_off =
+                hooks.before.is_some() && state.host(old).why_unreachable()?.is_some();
             found.routes = routes?;
         }
-        Ok(NodeReplacement { former, ..found })
+        Ok(NodeReplacement {
+            former,
+            hooks,
+            ..found
+        })
     }
 }
 

@@ -162,7 +162,8 @@ pub(crate) struct NodeReplacement {
     routes: route::RouteFindings,
     /// The addresses that a control-plane node had and its new machine lacks, if it keeps its name.
     former: BTreeSet<String>,
-    is_old_machine_off: bool,
+    /// The hooks of the options, or else those of the inventory.
+    pub(crate) hooks: HookFiles,
 }
 
 impl Operation for ReplaceOptions {

@@ -38,12 +38,8 @@ impl ReplaceOptions {
         // The API server of a leaving node may stop together with its etcd member, so the hook runs
         // and the clients move before all else. For a worker, the hook is a step of `leave`.
         if was_control_plane {
-            let files = HookFiles {
-                machine_is_off: found.is_old_machine_off,
-                ..self.hooks.clone()
-            };
             parts.before_hook =
-                hooks::plan_with_inventory(&files, HookMoment::Before, cx, COMMAND, old);
+                hooks::plan_part(&found.hooks, HookMoment::Before, cx, COMMAND, old, "");
             let balancers = moves.then(|| UpdateBalancers {
                 cx: cx.clone(),
                 without: Some(old.to_owned()),
@@ -73,8 +69,12 @@ impl ReplaceOptions {
             .routes
             .update_keepalived()
             .followed_by(found.routes.start_keepalived(cx, new));
+        let of_new_machine = HookFiles {
+            machine_is_off: false,
+            ..found.hooks.clone()
+        };
         parts.after_hook =
-            hooks::plan_with_inventory(&self.hooks, HookMoment::After, cx, COMMAND, new);
+            hooks::plan_part(&of_new_machine, HookMoment::After, cx, COMMAND, new, "");
         parts
     }
 }

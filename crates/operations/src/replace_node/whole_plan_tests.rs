@@ -54,6 +54,7 @@ fn draw_replacement(
                 health.is_some(),
             )),
             routes: routes.unwrap_or_default(),
+            hooks: options.hooks.clone(),
             ..NodeReplacement::default()
         }),
         member: health.map(|health| MemberFindings::for_test(&cluster, &request, health)),
@@ -112,6 +113,7 @@ fn nothing_precedes_the_wait_for_the_old_kubelet() {
     let facts = ReplaceFindings {
         node: Some(NodeReplacement {
             awaited_node: Some("node3".to_owned()),
+            hooks: options.hooks.clone(),
             ..NodeReplacement::default()
         }),
         member: Some(MemberFindings::for_test(&cluster, &request, "++-")),

@@ -171,7 +171,7 @@ impl RemoveFindings {
         let leaves_machine = leaves && self.has_machine();
         let has_gate = !facts.data.is_empty() || self.options.drain.gate.is_some();
 
-        let hook = |moment| hooks::plan_part(&self.options.hooks, moment, cx, REMOVE, host);
+        let hook = |moment| hooks::plan_part(&self.options.hooks, moment, cx, REMOVE, host, "");
         let step = |is_needed: bool, step: StepDefinition<RemoveContext>| {
             is_needed.then(|| step.bind_context(removal))
         };
