@@ -3,11 +3,11 @@
 
 use super::kubespray_variables;
 use host::suggestions::nearest;
+use kopsrun_language::inventory::Inventory;
 use kopsrun_step_engine::cluster_site::ClusterSite;
-use kopsrun_step_engine::variables::{OF_ALL, OF_CLUSTER, OF_HOSTS};
+use kopsrun_step_engine::variables::{OF_ALL, OF_CLUSTER, OF_HOSTS, UnreadVariable};
 use kopsrun_step_engine::{OperationError, groups};
 use std::collections::BTreeSet;
-use std::fmt;
 
 /// Returns whether `name` looks like a misspelling of `known`: only the underscores differ, or
 /// exactly one word differs a little or is cut short.
@@ -50,31 +50,13 @@ fn find_meant(name: &str) -> Option<&'static str> {
     (!is_known).then_some(meant)
 }
 
-/// A variable of the inventory that seems to be meant for kopsrun, but has no effect.
-pub struct UnreadVariable {
-    name: String,
-    /// The file and the line.
-    place: String,
-    /// The correction, or `None` if only the name's prefix is kopsrun's.
-    advice: Option<String>,
+/// Lists each name of an [`UnreadVariable`] once, with the first place that has it. No value is rendered.
+pub fn list_unread_variables(site: &ClusterSite) -> &[UnreadVariable] {
+    let unread = &site.variables.unread;
+    unread.get_or_init(|| scan_variables(&site.inventory))
 }
 
-impl fmt::Display for UnreadVariable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}: the variable `{}` is not read by kopsrun",
-            self.place, self.name
-        )?;
-        self.advice
-            .iter()
-            .try_for_each(|advice| write!(f, "; {advice}"))
-    }
-}
-
-/// Lists each such name once, with the first place that has it. No value is rendered.
-pub fn list_unread_variables(site: &ClusterSite) -> Vec<UnreadVariable> {
-    let inventory = &site.inventory;
+fn scan_variables(inventory: &Inventory) -> Vec<UnreadVariable> {
     let of_all = inventory.group_vars("all").unwrap_or_default();
     let of_groups = inventory.groups().into_iter();
     let of_groups = of_groups.map(|group| inventory.group_vars(&group));
@@ -116,7 +98,7 @@ pub fn list_known_variables(site: &ClusterSite, host: &str) -> BTreeSet<String> 
 
 /// Refuses if a variable has nearly the name of one that kopsrun reads, or is in the wrong place.
 pub fn check_variable_names(site: &ClusterSite) -> Result<(), OperationError> {
-    let mut unread = list_unread_variables(site).into_iter();
+    let mut unread = list_unread_variables(site).iter();
     match unread.find(|variable| variable.advice.is_some()) {
         None => Ok(()),
         Some(variable) => Err(OperationError::new(variable.to_string())

@@ -133,6 +133,15 @@ impl ClusterState {
         .map(Vec::as_slice)
     }
 
+    /// Refuses other maintenance on any node, unless it `is_accepted`. Returns a note for each.
+    pub fn check_other_maintenance(&self, is_accepted: bool) -> PlanResult<Vec<String>> {
+        let nodes = self.nodes();
+        let others =
+            concurrent_maintenance::list_maintenance(self.maintenance_tools()?, nodes?, "");
+        concurrent_maintenance::refuse(&others, is_accepted)?;
+        Ok(others)
+    }
+
     /// Returns the scheduler and the controller manager, if nobody renews their Leases.
     pub fn stalled_controllers(&self) -> PlanResult<&[String]> {
         self.observe(&["stalled_controllers"], async |reader| {

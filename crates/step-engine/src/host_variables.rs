@@ -2,11 +2,11 @@
 
 use crate::cluster_site::ClusterSite;
 use crate::host_addresses::{HostAddresses, ObservedAddress};
-use crate::variables::{self, Variable, VariableType};
+use crate::variables::{self, UnreadVariable, Variable, VariableType};
 use crate::{OperationError, groups};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// Returns the rendered value of a variable, given the host's name and the variable's name. Fails
 /// if its template can't be rendered.
@@ -24,6 +24,8 @@ pub struct HostVariables {
     observed: Arc<Mutex<BTreeMap<String, ObservedAddress>>>,
     /// The results of [`ClusterSite::list_cluster_values`], by the name of the variable.
     cluster_values: Arc<Mutex<BTreeMap<String, Vec<Json>>>>,
+    /// The result of the search for misspelt names, which reads the variables of every host.
+    pub unread: Arc<OnceLock<Vec<UnreadVariable>>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -37,6 +39,7 @@ impl HostVariables {
             declared: Arc::default(),
             observed: Arc::default(),
             cluster_values: Arc::default(),
+            unread: Arc::default(),
         }
     }
 

@@ -60,6 +60,28 @@ impl<T: VariableType> Variable<T> {
     }
 }
 
+/// A variable of the inventory that seems to be meant for kopsrun, but has no effect.
+pub struct UnreadVariable {
+    pub name: String,
+    /// The file and the line.
+    pub place: String,
+    /// The correction, or `None` if only the name's prefix is kopsrun's.
+    pub advice: Option<String>,
+}
+
+impl fmt::Display for UnreadVariable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{}: the variable `{}` is not read by kopsrun",
+            self.place, self.name
+        )?;
+        self.advice
+            .iter()
+            .try_for_each(|advice| write!(f, "; {advice}"))
+    }
+}
+
 /// Names a variable of kubespray that kopsrun does not support. It is read only to report that to
 /// the operator.
 pub const fn name_unsupported(name: &'static str) -> Variable<Json> {

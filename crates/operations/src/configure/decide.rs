@@ -7,7 +7,7 @@ use kopsrun_cluster::kube::Node;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_facts::configuration::{self, pod, rules};
 use kopsrun_facts::spec::ClusterSpec;
-use kopsrun_facts::{concurrent_maintenance, control_plane, node};
+use kopsrun_facts::{control_plane, node};
 use kopsrun_state::{ClusterHost, ClusterState, PlanChecks, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::suggest_options;
@@ -61,7 +61,9 @@ pub(super) fn decide(
 
     let targets = control_plane.iter().chain(kubelet_waves.iter().flatten());
     let maintenance = if targets.clone().next().is_some() {
-        context.check_other_maintenance(nodes, state)
+        state
+            .check_other_maintenance(context.options.despite_others)
+            .map(drop)
     } else {
         Ok(())
     };
@@ -266,15 +268,6 @@ impl ConfigureContext {
         Ok(waves
             .chain(control_plane.into_iter().map(|target| vec![target]))
             .collect())
-    }
-
-    fn check_other_maintenance(&self, nodes: &[Node], state: &ClusterState) -> PlanResult<()> {
-        let others =
-            concurrent_maintenance::list_maintenance(state.maintenance_tools()?, nodes, "");
-        Ok(concurrent_maintenance::refuse(
-            &others,
-            self.options.despite_others,
-        )?)
     }
 
     /// Refuses drains that would lose pods. Returns the notes about the drains.

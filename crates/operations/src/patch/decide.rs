@@ -7,7 +7,7 @@ use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::machine::KernelState;
 use kopsrun_facts::etcd::host_members;
 use kopsrun_facts::system_packages::SystemState;
-use kopsrun_facts::{concurrent_maintenance, machine, node};
+use kopsrun_facts::{machine, node};
 use kopsrun_state::{ClusterHost, ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::list_texts;
@@ -261,7 +261,9 @@ impl ClusterPatch<'_> {
         let hooks = self
             .options
             .check_hooks(COMMAND, &self.targets, self.site, self.state);
-        let others = self.check_other_maintenance();
+        let others = self
+            .state
+            .check_other_maintenance(self.options.despite_others);
         let reboots = self.check_reboots();
         let pods = self.check_pods();
         let server_notes = self.check_servers(&servers);
@@ -288,14 +290,6 @@ impl ClusterPatch<'_> {
         let servers = self.sort_servers(servers)?.into_iter();
         let server_waves = servers.map(|target| vec![target]);
         Ok((notes, server_waves.chain(worker_waves?).collect()))
-    }
-
-    /// Returns a note for each other maintenance that the operator has accepted.
-    fn check_other_maintenance(&self) -> PlanResult<Vec<String>> {
-        let tools = self.state.maintenance_tools()?;
-        let others = concurrent_maintenance::list_maintenance(tools, self.state.nodes()?, "");
-        concurrent_maintenance::refuse(&others, self.options.despite_others)?;
-        Ok(others)
     }
 
     /// Refuses hosts that wouldn't come back from a reboot. Returns a note if one of the hosts is the

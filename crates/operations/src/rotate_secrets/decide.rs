@@ -7,7 +7,7 @@ use kopsrun_cluster::machine::layout::KUBESPRAY_PKI;
 use kopsrun_facts::configuration::declared::ENCRYPT;
 use kopsrun_facts::configuration::update::ComponentUpdate;
 use kopsrun_facts::encryption::{EncryptionKey, InstalledKeys, NodeEncryption};
-use kopsrun_facts::{concurrent_maintenance, encryption_faults, node};
+use kopsrun_facts::{encryption_faults, node};
 use kopsrun_state::{ClusterState, PlanChecks, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::suggest_command;
@@ -29,7 +29,7 @@ pub(super) fn decide(
     let servers = state.encryption_of(&hosts);
     PlanChecks::default()
         .and(&refuse_unlisted_control_plane(site, state))
-        .and(&refuse_other_maintenance(options, state))
+        .and(&state.check_other_maintenance(options.rolling.despite_others))
         .and(&servers)
         .finish()?;
 
@@ -85,15 +85,6 @@ fn refuse_unlisted_control_plane(site: &ClusterSite, state: &ClusterState) -> Pl
         node::name(other)
     ))
     .into())
-}
-
-fn refuse_other_maintenance(options: &RotateOptions, state: &ClusterState) -> PlanResult<()> {
-    let nodes = state.nodes();
-    let others = concurrent_maintenance::list_maintenance(state.maintenance_tools()?, nodes?, "");
-    Ok(concurrent_maintenance::refuse(
-        &others,
-        options.rolling.despite_others,
-    )?)
 }
 
 /// Refuses an API server whose keys kopsrun can't change, or that it can't restart.
