@@ -239,7 +239,7 @@ fn draw_checks(findings: &[DoctorFinding], with_passed: bool, limits: CheckLimit
     for finding in findings {
         if with_passed
             || finding.severity > FindingSeverity::Fine
-            || matches!(finding.check, FindingCheck::Layout | FindingCheck::Upgrade)
+            || finding.check == FindingCheck::Upgrade
         {
             let key = (
                 finding.check.name(),

@@ -97,6 +97,19 @@ impl PatchOptions {
     }
 }
 
+/// Returns the note on reboots of etcd hosts, or `None` if the plan has none. The reboot of the only
+/// member is a downtime, which has its own note.
+fn describe_etcd_risk(cx: &RunContext, waves: &[Vec<RollingTarget>]) -> Option<String> {
+    let members = kopsrun_step_engine::groups::etcd_hosts(&cx.site);
+    let hosts = waves.iter().flatten().map(|target| &target.host);
+    let hosts = list_some(hosts.filter(|host| members.contains(host)));
+    (members.len() > 1 && !hosts.is_empty()).then(|| {
+        PlanImpact::Risk.describe(format!(
+            "etcd has one member fewer during each reboot of {hosts}"
+        ))
+    })
+}
+
 impl Operation for PatchOptions {
     type Facts = PatchFindings;
 
@@ -125,7 +138,7 @@ impl Operation for PatchOptions {
         decide::decide(cx, self, state)
     }
 
-    fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+    fn plan(&self, cx: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         if facts.waves.is_empty() {
             return Ok(OperationPlan::default());
         }
@@ -144,6 +157,9 @@ impl Operation for PatchOptions {
         }
         let mut notes = facts.notes.clone();
         notes.extend(self.describe_impacts(&facts.waves));
+        if self.reboot != RebootPolicy::Never {
+            notes.extend(describe_etcd_risk(cx, &facts.waves));
+        }
         Ok(OperationPlan::new(
             format!("Patch {}", count_of(facts.count_hosts(), "node")),
             PlanPart::new(notes, all),

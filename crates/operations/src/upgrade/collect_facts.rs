@@ -122,6 +122,7 @@ fn describe_nodes(
             let answer = state.host(&seen.host).api_server_version().attempt()?;
             let server = answer.unwrap_or_default();
             seen.fit &= server.is_some();
+            seen.is_server_assumed = server.is_none();
             seen.server = server.or(Some(seen.kubelet));
         }
         Ok(seen)

@@ -44,6 +44,13 @@ pub fn forecast_upgrade(
         removed_apis: Vec::new(),
     };
     let planned = state.compute_once(&["next_upgrade_plan"], || plan(&facts, to, &options));
+    if planned.is_err()
+        && let Some(node) = facts.nodes.iter().find(|node| node.is_server_assumed)
+    {
+        let why = format!("the version of the API server on {} is unknown", node.host);
+        return Err(OperationError::new(why).into());
+    }
+
     let etcd_version = plan::check_etcd_version(&facts, to, &options).attempt()?;
     match planned.and_then(|plan| etcd_version.map(|_| plan)) {
         Err(why) => forecast.obstacle = Some(why),

@@ -20,6 +20,8 @@ pub struct ObservedNode {
     /// The version of the node's API server, or `None` on a worker. If the API server doesn't
     /// answer, this is the version of the kubelet.
     pub server: Option<ReleaseVersion>,
+    /// True if `server` is only the kubelet's version.
+    pub is_server_assumed: bool,
     pub kubelet: ReleaseVersion,
     pub zone: String,
     /// True if the node is Ready and accepts pods.

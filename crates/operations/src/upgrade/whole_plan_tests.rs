@@ -31,6 +31,7 @@ fn both_versions_are_staged_before_the_first_node_is_drained() {
     });
     let targets: BTreeMap<_, _> = targets.collect();
     let nodes = targets.values().map(|target| ObservedNode {
+        is_server_assumed: false,
         name: target.node.name.clone(),
         host: target.node.host.clone(),
         is_control_plane: target.node.is_control_plane,

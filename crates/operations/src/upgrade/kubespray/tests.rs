@@ -36,6 +36,7 @@ fn make_case(variables: &str, selected: &str) -> UpgradeCase {
     options.rolling.hosts = selected.split(' ').map(str::to_owned).collect();
     let before = parse_version("1.33.4");
     let nodes = ["node1", "node2", "node4"].map(|name| ObservedNode {
+        is_server_assumed: false,
         name: name.to_owned(),
         host: name.to_owned(),
         is_control_plane: name != "node4",

@@ -77,12 +77,28 @@ fn read_next_run(timer: &str) -> Option<String> {
     }
 
     let mut show = Command::new("systemctl");
-    show.args([
-        "show",
-        "--value",
-        "--property=NextElapseUSecRealtime",
-        timer,
-    ]);
-    let time = String::from_utf8(show.output().ok()?.stdout).ok()?;
-    Some(time.trim().to_owned()).filter(|time| !time.is_empty() && time != "n/a")
+    show.args(["show", "--property=NextElapseUSecRealtime,SubState", timer]);
+    parse_next_run(&String::from_utf8(show.output().ok()?.stdout).ok()?)
+}
+
+fn parse_next_run(properties: &str) -> Option<String> {
+    let find = |name: &str| properties.lines().find_map(|line| line.strip_prefix(name));
+    // A timer has no next time while its service runs.
+    if find("SubState=") == Some("running") {
+        return Some("after the one that is running now".to_owned());
+    }
+    let time = find("NextElapseUSecRealtime=")?;
+    (!time.is_empty() && time != "n/a").then(|| time.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timer_is_active_while_its_job_runs() {
+        let parse = |state| parse_next_run(&format!("NextElapseUSecRealtime=\nSubState={state}\n"));
+        assert!(parse("running").is_some());
+        assert_eq!(parse("dead"), None);
+    }
 }
