@@ -103,7 +103,7 @@ mod tests {
         for (typed, expected) in [
             ("kopsrun -i a -v etcd -ib status", "etcd status -i a -ib -v"),
             ("kopsrun -i play play x", "play -i play x"),
-            ("kopsrun -i a -o json runs", "runs -o json"),
+            ("kopsrun -i a -o json runs", "runs -i a -o json"),
             ("kopsrun patch --dry-run=client", "patch --dry-run"),
             ("kopsrun -i a exec b -- ls -o", "exec -i a b -- ls -o"),
             ("/bin/ansible-playbook -C site.yml", "play -C site.yml"),

@@ -73,6 +73,8 @@ pub(crate) struct CommandContext {
     pub python_callbacks: OnceLock<super::python_callbacks::PythonCallbacks>,
     /// The SSH password. It is asked for only once, on first use.
     login_password: OnceLock<Option<Secret<String>>>,
+    /// The contents of key files. Each is read once, because it may be a pipe.
+    secret_files: Mutex<BTreeMap<PathBuf, Secret<String>>>,
     /// Only read files, and run no program that the settings name. This is for commands that
     /// inspect untrusted input.
     pub only_reads: bool,
@@ -159,6 +161,7 @@ impl CommandContext {
             ansible: OnceLock::new(),
             python_callbacks: OnceLock::new(),
             login_password: OnceLock::new(),
+            secret_files: Mutex::default(),
             only_reads,
             warned: Mutex::default(),
             log: OnceLock::new(),
@@ -210,6 +213,18 @@ impl CommandContext {
     /// Returns the directory of the key that encrypts and decrypts backup sets by default.
     pub(crate) fn backup_key(&self) -> KeyDirectory {
         KeyDirectory::in_state(&self.state())
+    }
+
+    /// Reads a file with a key or a passphrase, whose path is from the command line.
+    pub(crate) fn read_secret_file(&self, typed: &Path) -> io::Result<Secret<String>> {
+        let files = self.secret_files.lock();
+        let mut files = files.unwrap_or_else(std::sync::PoisonError::into_inner);
+        if let Some(text) = files.get(typed) {
+            return Ok(text.clone());
+        }
+        let text = Secret::new(std::fs::read_to_string(self.path(typed))?);
+        files.insert(typed.to_owned(), text.clone());
+        Ok(text)
     }
 
     /// Returns the directory of this user's scheduled backups.

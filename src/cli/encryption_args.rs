@@ -1,13 +1,14 @@
-//! Selects the encryption of a new backup set: from the options, or else from the stored choice.
+//! Selects the encryption of a new backup set: from the inventory, the options or the stored choice.
 
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
-use super::operation_args::{OperationArgs, file_failure};
-use super::prompt;
-use crate::backup::{KeyDirectory, PublicKey, SetEncryption, encryption};
+use super::operation_args::file_failure;
+use super::{block_on, prompt, warnings};
+use crate::backup::{KeyDirectory, PublicKey, SetEncryption, encryption, is_named_like_set};
 use crate::journal::EventSink;
 use crate::secret::Secret;
 use crate::step_engine::OperationError;
+use crate::step_engine::cluster_site::ClusterSite;
 use crate::tools::backup::safety_set;
 use clap::Args;
 use std::io;
@@ -44,7 +45,7 @@ pub(crate) struct EncryptionArgs {
 
 /// The encryption that was selected by the options or at the prompt.
 pub(crate) enum KeyChoice {
-    /// The encryption that an option selects.
+    /// The encryption that the inventory or an option selects.
     Given(SetEncryption),
     /// The choice that is stored in the controller's key directory.
     Own(SetEncryption, KeyDirectory),
@@ -53,26 +54,42 @@ pub(crate) enum KeyChoice {
 }
 
 impl EncryptionArgs {
-    /// Selects the encryption. Prompts on a terminal if there is no option and no stored choice.
+    /// Selects the encryption. Prompts on a terminal if neither the inventory, an option nor a stored
+    /// choice does.
     pub(crate) fn choose_key(
         &self,
-        operation: &OperationArgs,
+        site: &ClusterSite,
         context: &CommandContext,
     ) -> Result<KeyChoice, CliFailure> {
+        let keys = &site.backup_keys;
         let recipients = self.read_recipients(context)?;
-        if !recipients.is_empty() {
-            return Ok(KeyChoice::Given(SetEncryption::Recipients(recipients)));
-        }
         if self.plain {
             return Ok(KeyChoice::Given(SetEncryption::Open));
         }
-        if let Some(passphrase) = operation.backup_keys(context)?.passphrase {
+        if !site.recipients.is_empty() {
+            let all = [site.recipients.clone(), recipients].concat();
+            let seal = keys.encrypt_for(&all).map_err(OperationError::from)?;
+            return Ok(KeyChoice::Given(seal));
+        }
+        if !recipients.is_empty() {
+            return Ok(KeyChoice::Given(SetEncryption::Recipients(recipients)));
+        }
+        if let Some(passphrase) = keys.passphrase.clone() {
             return Ok(KeyChoice::Given(SetEncryption::Passphrase(passphrase)));
         }
 
         let own = context.backup_key();
-        if context.interactive && own.active_file().is_none() {
-            ask_for_key(&own)?;
+        if own.active_file().is_none() {
+            if !keys.identities.is_empty() {
+                let seal = SetEncryption::for_identities(keys.identities.clone(), Vec::new());
+                return Ok(KeyChoice::Given(seal));
+            }
+            if let Some(why) = find_other_key(site, context)? {
+                warnings::show(&why.to_line(), context);
+            }
+            if context.interactive {
+                ask_for_key(&own)?;
+            }
         }
         Ok(match own.read_choice().map_err(OperationError::from)? {
             Some(chosen) => KeyChoice::Own(chosen, own),
@@ -144,6 +161,31 @@ impl KeyChoice {
             _ => "encrypted".to_owned(),
         }
     }
+}
+
+/// Says why a controller without a key should not make one, if a store has sets already. A store that
+/// can't be listed is reported when the set is copied.
+pub(crate) fn find_other_key(
+    site: &ClusterSite,
+    context: &CommandContext,
+) -> Result<Option<OperationError>, CliFailure> {
+    block_on(context, async {
+        for store in &site.stores {
+            let folders = store.list_folders().await.unwrap_or_default();
+            if folders.iter().any(|name| is_named_like_set(name)) {
+                let why = format!(
+                    "{} has backup sets of another controller, whose key would not open those of a new key",
+                    store.name()
+                );
+                let file = context.backup_key().identity_file();
+                return Ok(Some(OperationError::new(why).hint(format!(
+                    "copy that key to {}, or list the team's keys in kopsrun_recipients",
+                    file.display()
+                ))));
+            }
+        }
+        Ok(None)
+    })
 }
 
 /// Asks how to encrypt, and stores the passphrase or the recipient. Stores nothing if the operator

@@ -107,11 +107,18 @@ impl HintOptions {
         // began on another controller has no inventory.
         let recorded: &[&str] = match arguments {
             [verb, id] if verb == "resume" && has_inventory(id) => &["inventory", "steps"],
+            [_, verb, id, ..] if verb == "dismiss" && has_inventory(id) => &["inventory"],
             _ => &[],
         };
 
+        // A record on the controller is shown without a store or a host.
+        let is_local = matches!(arguments, [noun, verb, id, ..] if noun == "runs" && verb == "show" && has_inventory(id));
+
         let mut words = Vec::new();
         for typed in &self.typed {
+            if is_local && typed.name != "runs-dir" {
+                continue;
+            }
             let Some(option) = find_option(command, &typed.name) else {
                 continue;
             };
@@ -185,7 +192,7 @@ mod tests {
             ("doctor", "-i a -b -u ops --runs-dir r --steps s"),
             ("etcd status", "-i a -b -u ops --runs-dir r"),
             ("exec n1 -b -m ping", "-i a -u ops --runs-dir r"),
-            ("runs show 4f2a", "--runs-dir r"),
+            ("runs show ours", "--runs-dir r"),
             ("resume ours", "-b -u ops --runs-dir r"),
             ("resume adopted", "-i a -b -u ops --runs-dir r --steps s"),
             ("recover -i FILE", "-b -u ops --runs-dir r --steps s"),

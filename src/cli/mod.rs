@@ -52,6 +52,7 @@ pub(crate) mod skip_check;
 pub(crate) mod slow_hosts;
 pub(crate) mod span_log;
 pub(crate) mod stderr_progress;
+mod team_keys;
 pub(crate) mod values;
 pub(crate) mod vault_secrets;
 pub(crate) mod warnings;

@@ -9,9 +9,11 @@ use super::failure::{CliFailure, ExitKind};
 use super::playbook_request;
 use super::run_record;
 use super::shared_args::{BecomeArgs, ConnectionArgs, HostArgs, RecordArgs};
+use super::stderr_progress::StderrProgress;
+use super::team_keys::TeamKeys;
 use super::warnings;
 use crate::backup::store::SftpLogin;
-use crate::backup::{DecryptionKeys, SetDirectory, encryption};
+use crate::backup::{DecryptionKeys, IdentityFile, SetDirectory, encryption};
 use crate::cli::inventory_scope::InventoryHostVars;
 use crate::connection::{ConnectionPool, ConnectionTarget};
 use crate::facts::inventory_names;
@@ -27,6 +29,7 @@ use crate::step_engine::cluster_site::{
 };
 use crate::step_engine::host_variables::HostVariables;
 use crate::step_engine::playbook_path::{self, StepFiles};
+use crate::step_engine::shared_host_keys::SharedHostKeys;
 use crate::step_engine::{OperationError, RunContext, RunMode, cluster_facts, groups};
 use clap::Args;
 use std::path::{Path, PathBuf};
@@ -70,7 +73,7 @@ pub(crate) struct OperationArgs {
         env = "KOPSRUN_KUBECONFIG"
     )]
     pub kubeconfig: Option<PathBuf>,
-    /// age identity file to decrypt backup sets (can be repeated)
+    /// age identity file to decrypt and sign backup sets (can be repeated)
     #[arg(help_heading = "Backup sets", long = "identity", value_name = "FILE")]
     pub identities: Vec<PathBuf>,
     /// Read the backup passphrase from the first line of this file
@@ -87,10 +90,38 @@ pub(crate) struct OperationArgs {
 }
 
 impl OperationArgs {
+    /// Returns the options of a command that has none for backup sets and step files.
+    pub(crate) fn for_play(
+        hosts: &HostArgs,
+        escalation: &BecomeArgs,
+        connection: &ConnectionArgs,
+        records: &RecordArgs,
+    ) -> Self {
+        Self {
+            hosts: hosts.clone(),
+            escalation: escalation.clone(),
+            connection: connection.clone(),
+            records: records.clone(),
+            steps: None,
+            backups_dir: None,
+            stores: Vec::new(),
+            kubeconfig: None,
+            identities: Vec::new(),
+            passphrase_file: None,
+            shown_plan: None,
+        }
+    }
+
     pub(crate) fn backups(&self, context: &CommandContext) -> SetDirectory {
         let mut directory = SetDirectory::in_state(&context.state());
-        let keys = self.identities.iter().map(|file| context.path(file));
-        directory.signer.key_files.extend(keys);
+        // `backup_keys` reports a file that can't be read.
+        let files = self.identities.iter().filter_map(|file| {
+            Some(IdentityFile {
+                text: context.read_secret_file(file).ok()?,
+                path: context.path(file),
+            })
+        });
+        directory.signer.given_identities = files.collect();
         match &self.backups_dir {
             Some(dir) => directory.at(context.path(dir)),
             None => directory,
@@ -144,14 +175,14 @@ impl OperationArgs {
     ) -> Result<DecryptionKeys, CliFailure> {
         let mut keys = DecryptionKeys::of_controller(context.backup_key());
         for file in &self.identities {
-            let text = secret_file(&context.path(file))?;
+            let text = secret_file(file, context)?;
             let found =
                 encryption::identities(text.expose()).map_err(|why| file_failure(file, &why))?;
             keys.identities.extend(found);
         }
 
         if let Some(file) = &self.passphrase_file {
-            let text = secret_file(&context.path(file))?;
+            let text = secret_file(file, context)?;
             let line = text.expose().lines().next().unwrap_or_default();
             if line.is_empty() {
                 return Err(file_failure(file, "its first line is empty"));
@@ -282,6 +313,10 @@ impl OperationArgs {
         };
         let stores = backup_stores::open(stores, &reach, context)?;
 
+        let team = TeamKeys::read(&inventory, &|name| variables.of_all(name))?;
+        let mut backups = self.backups(context);
+        backups.signer.listed = team.signers;
+
         let site = ClusterSite {
             target: lookups.target,
             variables: HostVariables::new(lookups.render),
@@ -292,12 +327,14 @@ impl OperationArgs {
             steps: StepFiles::new(self.steps.as_deref().map(|dir| context.path(dir))),
             runs: run_record::root(&self.records, context),
             locks: context.state().join("locks"),
-            backups: self.backups(context),
+            backups,
             schedules: context.schedules().0,
             default_inventories: context.job_inventories(),
             stores,
             kubeconfig: self.kubeconfig.as_deref().map(|file| context.path(file)),
             backup_keys: self.backup_keys(context)?,
+            recipients: team.recipients,
+            host_keys: SharedHostKeys::new(&context.state(), &cluster, Arc::new(StderrProgress)),
             cluster,
             hint_completer: context.hint_completer.clone(),
             shown_plan: self.shown_plan.clone(),
@@ -343,7 +380,7 @@ impl OperationArgs {
     }
 
     /// Returns a key made of the inventory's paths. It identifies the cluster if its hosts can't.
-    fn cluster(&self, context: &CommandContext) -> Result<String, CliFailure> {
+    pub(crate) fn cluster(&self, context: &CommandContext) -> Result<String, CliFailure> {
         Ok(crate::facts::cluster_identity::inventory_key(
             &context.sources(&self.hosts)?,
         ))
@@ -392,10 +429,9 @@ pub(crate) fn run_request(
     })
 }
 
-fn secret_file(path: &Path) -> Result<Secret<String>, CliFailure> {
-    std::fs::read_to_string(path)
-        .map(Secret::new)
-        .map_err(|error| file_failure(path, &error.to_string()))
+fn secret_file(typed: &Path, context: &CommandContext) -> Result<Secret<String>, CliFailure> {
+    let text = context.read_secret_file(typed);
+    text.map_err(|error| file_failure(&context.path(typed), &error.to_string()))
 }
 
 pub(crate) fn file_failure(path: &Path, why: &str) -> CliFailure {

@@ -5,9 +5,9 @@ use super::connection_pool;
 use super::context::CommandContext;
 use super::etcd_fact_cache;
 use super::failure::{CliFailure, ExitKind};
+use super::operation_args::OperationArgs;
 use super::profile::{self, ProfileFormat};
 use super::run_record;
-use super::shared_args::ConnectionArgs;
 use super::warnings;
 use crate::journal::{self, EventSink, RunEnd, RunEvent};
 use crate::language::inventory::{Inventory, UnknownNamePolicy};
@@ -149,17 +149,17 @@ pub(crate) fn shared_facts(context: &CommandContext) -> PathBuf {
 /// Runs the plays and records how they ended.
 pub(crate) fn run(
     mut request: PlaybookRequest,
-    connection: &ConnectionArgs,
+    options: &OperationArgs,
     record: journal::RecordedRun,
     wanted: &ProfileFormat,
     context: &CommandContext,
 ) -> Result<u8, CliFailure> {
-    let pool = connection_pool::pool(connection, context)?;
+    let pool = connection_pool::pool(&options.connection, context)?;
     let profile = (!wanted.is_nothing()).then(Arc::<RunProfile>::default);
     request.profile.clone_from(&profile);
     let record = Arc::new(record);
 
-    super::block_on(context, async {
+    let ended = super::block_on(context, async {
         let sink: Arc<dyn EventSink> = Arc::clone(&record) as Arc<dyn EventSink>;
         let links = SshTransport::new(pool).with_profile(profile.clone());
         let shared = etcd_fact_cache::open(context).await?;
@@ -186,7 +186,9 @@ pub(crate) fn run(
             profile::write_profile(profile, wanted, record.as_ref(), context)?;
         }
         Ok(code)
-    })
+    });
+    super::run_record::share_play(&record, request.inventory, options, context);
+    ended
 }
 
 /// Records the end of the run and returns Ansible's exit code.

@@ -3,16 +3,22 @@
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
 use super::live_output;
+use super::operation_args::OperationArgs;
 use super::runtime;
 use super::shared_args::{OutputFormat, RecordArgs};
-use crate::journal::{EventObserver, RecordedRun, RunEnd, RunError, RunMeta, is_disk_full};
+use super::stderr_progress::StderrProgress;
+use crate::journal::{
+    EventObserver, EventSink, RecordedRun, RunEnd, RunError, RunEvent, RunMeta, is_disk_full,
+};
+use crate::language::inventory::Inventory;
 use crate::output::text::TextRenderer;
 use crate::step_engine::OperationError;
 use crate::step_engine::cluster_site::ClusterSite;
 use crate::step_engine::hint::suggest_command;
+use crate::step_engine::shared_history;
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 /// Returns the directory of the run records.
 pub(crate) fn root(records: &RecordArgs, context: &CommandContext) -> PathBuf {
@@ -86,6 +92,68 @@ pub(crate) fn unwritable(error: io::Error) -> CliFailure {
         ExitKind::Broken,
         format!("the run record can't be written: {error}"),
     )
+}
+
+/// Records the end of a run that is no operation, also in the shared history.
+pub(crate) async fn finish(
+    site: &ClusterSite,
+    run: &RecordedRun,
+    finished: RunEvent,
+) -> Result<(), CliFailure> {
+    shared_history::share_end(site, run, Some(&finished), run).await;
+    run.emit_synced(finished).map_err(unwritable)
+}
+
+/// Records a change that has been made without steps, and prints nothing but warnings.
+pub(crate) async fn record_change(
+    verb: &str,
+    operation: &OperationArgs,
+    site: &ClusterSite,
+    context: &CommandContext,
+) -> Result<(), CliFailure> {
+    let sources = context.named_sources(&operation.hosts);
+    let meta = describe_run(verb, &context.command_line, &sources, context);
+    let run = RecordedRun::create(&site.runs, meta, None)?;
+    let completer = &context.hint_completer;
+    let finished = completer.build_end_event(RunEnd::Done, 0, None, &[]);
+    run.emit_synced(finished).map_err(unwritable)?;
+    shared_history::share_end(site, &run, None, &StderrProgress).await;
+    Ok(())
+}
+
+/// Adds a play that has ended to the shared history, if it has changed something and its `inventory`
+/// names stores. A failure is only a warning.
+pub(crate) fn share_play(
+    run: &RecordedRun,
+    inventory: Arc<Inventory>,
+    operation: &OperationArgs,
+    context: &CommandContext,
+) {
+    let shared = inventory.group_vars("all").unwrap_or_default();
+    if !shared.contains_key(super::backup_stores::VARIABLE) {
+        return;
+    }
+    let cluster = operation.cluster(context);
+    match cluster.and_then(|cluster| operation.site_of(inventory, cluster, context)) {
+        Ok(site) => share_finished(&site, run, context),
+        Err(why) => warn_of_unshared(&why),
+    }
+}
+
+/// Adds a run whose record has its end to the shared history.
+pub(crate) fn share_finished(site: &ClusterSite, run: &RecordedRun, context: &CommandContext) {
+    let shared = runtime::block_on(context, async {
+        shared_history::share_end(site, run, None, &StderrProgress).await;
+        Ok(())
+    });
+    shared.unwrap_or_else(|why| warn_of_unshared(&why));
+}
+
+pub(crate) fn warn_of_unshared(why: &CliFailure) {
+    for fault in &why.faults {
+        let text = format!("the shared history lacks this run: {}", fault.message);
+        StderrProgress.warn(None, text);
+    }
 }
 
 /// Awaits `work`, or fails as soon as the operator stops the run. This is for a run that has no

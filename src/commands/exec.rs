@@ -2,6 +2,7 @@
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
+use crate::cli::operation_args::OperationArgs;
 use crate::cli::playbook_request;
 use crate::cli::profile::ProfileFormat;
 use crate::cli::run_playbooks;
@@ -123,7 +124,12 @@ pub(super) fn run(args: &ExecArgs, context: &CommandContext) -> Result<u8, CliFa
     )?;
     run_playbooks::run(
         request,
-        &args.connection,
+        &OperationArgs::for_play(
+            &args.hosts,
+            &args.escalation,
+            &args.connection,
+            &args.records,
+        ),
         record,
         &ProfileFormat::Nothing,
         context,

@@ -10,11 +10,13 @@ use crate::cli::run_record;
 use crate::cli::shared_args::{
     BecomeArgs, ConnectionArgs, HostArgs, OutputFormat, RecordArgs, RunArgs,
 };
+use crate::facts::cluster_identity::inventory_key;
 use crate::journal::EventSink;
 use crate::language::inventory::UnknownNamePolicy;
 use crate::output::table::TextTable;
 use crate::runner::facts::{self, FactCache};
 use crate::runner::{PlaySource, SshTransport};
+use crate::step_engine::cluster_facts;
 use crate::step_engine::hint::suggest_command;
 use clap::Args;
 use std::path::PathBuf;
@@ -72,7 +74,7 @@ pub(super) fn run(args: &FactsArgs, context: &CommandContext) -> Result<u8, CliF
 
 fn show_facts(args: &FactsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let settings = run_playbooks::facts(context);
-    let cache = FactCache::new(&folder(context), &settings.prefix, settings.ttl);
+    let cache = FactCache::new(&folder(args, context), &settings.prefix, settings.ttl);
 
     if let Some(pattern) = &args.gather {
         return gather(pattern, args, context);
@@ -114,10 +116,25 @@ fn show_facts(args: &FactsArgs, context: &CommandContext) -> Result<u8, CliFailu
 }
 
 /// Returns the directory of the configured fact cache (`fact_caching = jsonfile`), which plays use
-/// too. If none is configured, returns kopsrun's own directory.
-fn folder(context: &CommandContext) -> PathBuf {
-    let configured = run_playbooks::facts(context).cache;
-    configured.unwrap_or_else(|| run_playbooks::own_facts(context))
+/// too. If none is configured, each inventory has a directory of its own, because the hosts of two
+/// clusters may have the same names. Without an inventory, it is the one that was last gathered.
+fn folder(args: &FactsArgs, context: &CommandContext) -> PathBuf {
+    if let Some(configured) = run_playbooks::facts(context).cache {
+        return configured;
+    }
+    let own = run_playbooks::own_facts(context);
+    let last = own.join(".last-gathered");
+    let sources = context.named_sources(&args.hosts);
+    if sources.is_empty() {
+        return std::fs::read_to_string(last).map_or(own, PathBuf::from);
+    }
+
+    let folder = cluster_facts::directory(&own, &inventory_key(&sources));
+    if args.gather.is_some() {
+        let _only_without_inventory = std::fs::create_dir_all(&own)
+            .and_then(|()| std::fs::write(last, folder.as_os_str().as_encoded_bytes()));
+    }
+    folder
 }
 
 fn list(cache: &FactCache, context: &CommandContext) -> Result<u8, CliFailure> {
@@ -172,7 +189,7 @@ fn gather(pattern: &str, args: &FactsArgs, context: &CommandContext) -> Result<u
     )?;
     playbook_request::add_run_options(&mut request, &args.run, context)?;
     request.limit.clone_from(&args.hosts.limit);
-    request.facts.cache = Some(folder(context));
+    request.facts.cache = Some(folder(args, context));
 
     let pool = connection_pool::pool(&args.connection, context)?;
     let record = run_record::create(

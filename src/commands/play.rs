@@ -3,6 +3,7 @@
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::list_tasks;
+use crate::cli::operation_args::OperationArgs;
 use crate::cli::playbook_request;
 use crate::cli::profile::ProfileFormat;
 use crate::cli::python_callbacks::PythonCallbacks;
@@ -188,7 +189,14 @@ pub(super) fn run(args: &PlayArgs, context: &CommandContext) -> Result<u8, CliFa
     )?;
     request.shard = args.shards.read(&request, &record, context)?;
     let profile = ProfileFormat::from_option(args.profile.as_deref(), context);
-    run_playbooks::run(request, &args.play.connection, record, &profile, context)
+    let play = &args.play;
+    let options = OperationArgs::for_play(
+        &play.hosts,
+        &play.escalation,
+        &play.connection,
+        &args.records,
+    );
+    run_playbooks::run(request, &options, record, &profile, context)
 }
 
 /// Reads the answers for `--step` from standard input. Like ansible-playbook, it does so even if

@@ -5,11 +5,14 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::hint_options::HintOptions;
 use crate::cli::operation_args::{OperationArgs, run_request};
 use crate::cli::shared_args::OutputFormat;
-use crate::cli::{prompt, run_record};
+use crate::cli::stderr_progress::StderrProgress;
+use crate::cli::{block_on, prompt, run_record};
 use crate::facts::cluster_identity::inventory_key;
 use crate::journal::{self, RecordedRun, RunEnd, RunMeta, RunState, RunSummary};
 use crate::operations::OperationRequest;
+use crate::step_engine::cluster_site::ClusterSite;
 use crate::step_engine::hint::suggest_command;
+use crate::step_engine::{overtaken, shared_history};
 use clap::Args;
 use std::path::{Path, PathBuf};
 
@@ -37,7 +40,10 @@ pub(crate) struct ResumeArgs {
 pub(super) fn run(args: &ResumeArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let root = run_record::root(&args.operation.records, context);
     let id = match &args.id {
-        Some(id) => journal::find(&root, id)?,
+        Some(id) => journal::find(&root, id).map_err(|why| {
+            CliFailure::from(why)
+                .hint("to finish a run of another controller, run its command again")
+        })?,
         None => match select_run(args, &root, context)? {
             Some(id) => id,
             None => return Ok(0),
@@ -70,6 +76,18 @@ pub(super) fn run(args: &ResumeArgs, context: &CommandContext) -> Result<u8, Cli
         operation.hosts.inventory.clone_from(&meta.inventory);
     }
     let mut site = operation.site(context)?;
+    let was_over = is_run_over(&site, &id);
+    block_on(context, async {
+        shared_history::close_finished_runs(&site, &StderrProgress).await;
+        Ok(())
+    })?;
+    if !was_over && is_run_over(&site, &id) {
+        if context.format == OutputFormat::Text {
+            context.print("nothing to resume\n")?;
+        }
+        return Ok(0);
+    }
+
     site.steps = site.steps.for_resume(&meta)?;
     // Without the inventory, a pasted hint would act on the default cluster.
     let recorded = HintOptions::from_inventory(&meta.inventory, operation.records.clone());
@@ -83,6 +101,10 @@ pub(super) fn run(args: &ResumeArgs, context: &CommandContext) -> Result<u8, Cli
     let observer = Some(run_record::observer(&meta, context)?);
     let (run, _) = RecordedRun::reopen(&root, &id, &run_record::user(context), observer)?;
     run_request(&request, mode, &site, run, context)
+}
+
+fn is_run_over(site: &ClusterSite, id: &str) -> bool {
+    journal::summary(&site.runs, id).is_some_and(|run| overtaken::is_over(site, &run))
 }
 
 /// Selects the run to resume if none is named: the only unfinished one, after a confirmation.
@@ -107,6 +129,7 @@ fn select_run(
         [] => {
             if context.format == OutputFormat::Text {
                 context.print("there is no unfinished run: nothing to resume\n")?;
+                super::runs::show_unfinished_elsewhere(&args.operation, context)?;
                 if let Some(meta) = find_undone(&all) {
                     let line = meta.line();
                     let purpose = format!("the last run failed (kopsrun {line}); to try it again");

@@ -18,7 +18,7 @@ use crate::reports::cluster_status::{
     self, BackupOverview, ClusterOverview, ExpiringCertificate, KubernetesOverview, NodeLine,
 };
 use crate::step_engine::cluster_site::ClusterSite;
-use crate::step_engine::hint::{OperatorHint, list_texts, suggest_command};
+use crate::step_engine::hint::{HintCompleter, OperatorHint, list_texts, suggest_command};
 use crate::step_engine::wording::{count_of, format_duration};
 use clap::Args;
 use jiff::{SignedDuration, Timestamp};
@@ -214,22 +214,7 @@ fn draw(
         let text = "unknown: the cluster lock can't be read";
         report.field("locked", LineTone::ATTENTION, text);
     }
-    for run in &overview.runs {
-        if run.waits {
-            let line = format!("kopsrun {}", run.command);
-            let resume = suggest_command(line, "kopsrun resume").value(&run.id);
-            report.field(
-                "unfinished",
-                LineTone::ATTENTION,
-                &completer.complete_hint(&resume),
-            );
-            let dismiss = suggest_command("or dismiss it", "kopsrun runs dismiss").value(&run.id);
-            report.field("", LineTone::Dim, &completer.complete_hint(&dismiss));
-        } else {
-            let text = format!("kopsrun {} by {}, run {}", run.command, run.by, run.id);
-            report.field("running", LineTone::Plain, &text);
-        }
-    }
+    draw_runs(report, overview, completer);
 
     let problems = cluster_status::list_problems(&overview.findings);
     let advice = list_texts(&cluster_status::list_advice(&overview.findings));
@@ -245,6 +230,29 @@ fn draw(
         for line in lines {
             report.field(name, tone, &line);
         }
+    }
+}
+
+fn draw_runs(report: &mut ReportText, overview: &ClusterOverview, completer: &HintCompleter) {
+    let own = overview.runs.iter().map(|run| (run, false));
+    for (run, is_remote) in own.chain(overview.remote_runs.iter().map(|run| (run, true))) {
+        let text = format!("kopsrun {} by {}, run {}", run.command, run.by, run.id);
+        if !run.waits {
+            report.field("running", LineTone::Plain, &text);
+            continue;
+        }
+
+        if is_remote {
+            report.field("unfinished", LineTone::ATTENTION, &text);
+            report.field("", LineTone::Dim, "to finish it, run the same command");
+        } else {
+            let line = format!("kopsrun {}", run.command);
+            let resume =
+                completer.complete_hint(&suggest_command(line, "kopsrun resume").value(&run.id));
+            report.field("unfinished", LineTone::ATTENTION, &resume);
+        }
+        let dismiss = suggest_command("or dismiss it", "kopsrun runs dismiss").value(&run.id);
+        report.field("", LineTone::Dim, &completer.complete_hint(&dismiss));
     }
 }
 

@@ -391,3 +391,126 @@ fn a_set_that_changed_after_its_drill_replaces_no_older_one() {
         [false, true, true]
     );
 }
+
+/// Controllers that share one store, each with the same inventory.
+struct SharingTeam {
+    store: tempfile::TempDir,
+    homes: [ControllerHome; 2],
+}
+
+impl SharingTeam {
+    fn new() -> Self {
+        let team = Self {
+            store: tempfile::tempdir().expect("a directory"),
+            homes: [ControllerHome::new(), ControllerHome::new()],
+        };
+        team.set_variables("");
+        team
+    }
+
+    fn set_variables(&self, text: &str) {
+        for home in &self.homes {
+            let directory = home.0.path().join("group_vars");
+            fs::create_dir_all(&directory).expect("a directory");
+            let text = format!("kopsrun_stores: {}\n{text}", self.store.path().display());
+            fs::write(directory.join("all.yml"), text).expect("written");
+        }
+    }
+}
+
+impl ControllerHome {
+    /// Gives the controller an identity, and returns its recipient and its signer.
+    fn create_identity(&self) -> (String, String) {
+        let keys = backup::KeyDirectory::in_state(&self.state(""));
+        keys.create_identity().expect("a key");
+        let shown = self.says("backup trust -o json", 0, "");
+        let shown: serde_json::Value = serde_json::from_str(&shown).expect("JSON");
+        let entry = |name: &str| {
+            shown["identities"][0][name]
+                .as_str()
+                .expect("a key")
+                .to_owned()
+        };
+        (entry("recipient"), entry("signer"))
+    }
+
+    /// Returns how many sets `backup list` accepts.
+    fn count_trusted(&self) -> usize {
+        let listed = self.says("backup list -i inventory.ini", 0, "");
+        listed.matches("unverified").count()
+    }
+}
+
+#[test]
+fn controllers_with_one_identity_trust_each_other() {
+    let team = SharingTeam::new();
+    let [first, second] = &team.homes;
+    // Both have a signing key of their own, as every controller of an earlier version has.
+    for home in &team.homes {
+        home.says("backup trust", 0, "this controller");
+    }
+    first.says(IMPORT, 0, "NEW BACKUP KEY");
+
+    let add = "backup schedule add job --every 1d --print cron -i inventory.ini";
+    second.says(add, 5, "has backup sets of another controller");
+    assert!(!second.state("backup-key").exists());
+    assert_eq!(second.count_trusted(), 0);
+
+    let key = "backup-key/identity.txt";
+    fs::create_dir_all(second.state("backup-key")).expect("a directory");
+    fs::copy(first.state(key), second.state(key)).expect("copied");
+    second.says(IMPORT, 0, "imported");
+    assert_eq!([first.count_trusted(), second.count_trusted()], [2, 2]);
+}
+
+#[test]
+fn a_person_who_leaves_is_taken_off() {
+    let team = SharingTeam::new();
+    let [alice, bob] = &team.homes;
+    let (for_alice, by_alice) = alice.create_identity();
+    let (for_bob, by_bob) = bob.create_identity();
+    alice.says(&format!("backup trust {by_bob}"), 0, &by_bob);
+    team.set_variables(&format!(
+        "kopsrun_recipients: [{for_alice}, {for_bob}]\nkopsrun_signers: ['{by_alice}', '{by_bob}']"
+    ));
+    bob.says(IMPORT, 0, "imported");
+    assert_eq!(alice.count_trusted(), 1);
+
+    let take_off = |bob: &str| {
+        team.set_variables(&format!(
+            "kopsrun_recipients: [{for_alice}]\nkopsrun_signers: ['{by_alice}', '{bob}']"
+        ));
+    };
+    take_off(&format!("{by_bob} until 2999-01-01"));
+    assert_eq!(alice.count_trusted(), 1);
+    take_off(&format!("{by_bob} until 2001-01-01"));
+    assert_eq!(alice.count_trusted(), 0);
+    take_off("");
+    assert_eq!(alice.count_trusted(), 0, "her own list must not count");
+
+    alice.says(IMPORT, 0, "imported");
+    let set = alice.sets().pop().expect("a set").manifest.set;
+    let fetch = format!("backup fetch {set} --output-dir out -i inventory.ini");
+    alice.says(&fetch, 0, "snapshot.db");
+    bob.says(&fetch, 5, "key");
+}
+
+#[test]
+fn a_secret_key_in_the_inventory_is_not_printed() {
+    let team = SharingTeam::new();
+    team.set_variables("kopsrun_recipients: [AGE-SECRET-KEY-1HUNTER2]");
+    let text = team.homes[0].says(IMPORT, 4, "all.yml:2");
+    assert!(!text.contains("HUNTER2"), "{text}");
+}
+
+#[test]
+fn a_store_with_the_setgid_bit_belongs_to_its_group() {
+    let team = SharingTeam::new();
+    let store = team.store.path();
+    fs::set_permissions(store, fs::Permissions::from_mode(0o2770)).expect("changed");
+    team.homes[0].says(IMPORT, 0, "imported");
+
+    let set = store.join(&team.homes[0].sets()[0].manifest.set);
+    let mode = |path: PathBuf| fs::metadata(path).expect("there").permissions().mode() & 0o777;
+    assert_eq!([mode(set.join("manifest.json")), mode(set)], [0o660, 0o770]);
+}

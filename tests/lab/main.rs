@@ -73,6 +73,7 @@ mod snapshot;
 mod stable_output;
 mod static_pods;
 mod systems;
+mod team;
 mod transcripts;
 mod tutorial;
 mod upgrade;

@@ -59,7 +59,6 @@ fn kubekey_never_runs_its_scheduled_backup() {
             "concurrencyPolicy: Forbid",
             "nodeSelector: {node-role.kubernetes.io/control-plane: \"\"}",
             "='/root/inventory.yml'",
-            "='/root/.local/state/kopsrun/signing/key'",
             "='/root/.local/state/kopsrun/backup-key/identity.txt'",
         ],
     );

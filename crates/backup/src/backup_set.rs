@@ -3,7 +3,8 @@
 use super::error::{BackupError, if_there};
 use super::manifest::SetManifest;
 use super::set_directory::SetDirectory;
-use super::sign::{self, SignatureDoubt};
+use super::sign;
+use super::trusted_signers::SignatureDoubt;
 use host::modules::inspect::{ProcessSelector, ProcessSignal, ProcessesArgs};
 use jiff::Timestamp;
 use kopsrun_safe_types::foreign::JoinName;
@@ -360,7 +361,8 @@ impl SetListing {
     }
 }
 
-pub(super) fn is_named_like_set(name: &str) -> bool {
+/// Returns true if `name` begins like the name of a set.
+pub fn is_named_like_set(name: &str) -> bool {
     name.split_once('-')
         .is_some_and(|(kind, _)| kind == "certs" || SNAPSHOT_KINDS.contains(&kind))
 }
@@ -443,6 +445,10 @@ pub(super) fn read_signed(
     let doubt = directory
         .signer
         .check_signature(set, &text, signature.as_deref())?;
+    // The controller may have signed it with a key that this command wasn't given.
+    if directory.is_private() && matches!(doubt, Some(SignatureDoubt::Stranger(_))) {
+        return Ok(Some((text, None)));
+    }
     Ok(Some((text, doubt)))
 }
 

@@ -101,7 +101,7 @@ pub fn identities(text: &str) -> Result<Vec<x25519::Identity>, String> {
 fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     text.lines()
         .enumerate()
-        .map(|(number, line)| (number + 1, line.trim()))
+        .map(|(number, line)| (number + 1, line.trim_start_matches('\u{feff}').trim()))
         .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }
 
@@ -203,6 +203,30 @@ impl DecryptionKeys {
         }
     }
 
+    /// Returns the encryption for exactly these `recipients`. The set is read back if one of these
+    /// keys is among them.
+    ///
+    /// # Errors
+    /// The controller's identity file can't be read.
+    pub fn encrypt_for(&self, recipients: &[PublicKey]) -> Result<SetEncryption, BackupError> {
+        let mut held = self.identities.clone();
+        if let Some(own) = &self.own {
+            held.extend(own.read_identities()?);
+        }
+        let listed = held
+            .into_iter()
+            .find(|key| recipients.contains(&key.to_public()));
+
+        let mut others = recipients.to_vec();
+        Ok(match listed {
+            Some(key) => {
+                others.retain(|other| *other != key.to_public());
+                SetEncryption::for_identities(vec![key], others)
+            }
+            None => SetEncryption::Recipients(others),
+        })
+    }
+
     /// Returns true if the operator gave no key. The controller's own key does not count.
     pub fn is_empty(&self) -> bool {
         self.identities.is_empty() && self.passphrase.is_none()
@@ -227,7 +251,7 @@ impl DecryptionKeys {
                     .and_then(|known| self.open_key_file(&path, &known).ok())
                     .unwrap_or_default())
             } else {
-                own.read_identities()
+                Ok::<_, BackupError>([own.read_identities()?, own.read_local_identity()?].concat())
             }
         });
         let own = match own.transpose() {

@@ -22,6 +22,15 @@ pub enum BackupError {
     /// The request is refused, because it would do harm.
     #[error("{message}")]
     Refused { message: String, hints: Vec<String> },
+    /// A set is intact, but signed with the untrusted `key`.
+    #[error(
+        "{set} in {store} is not trusted: it was signed by another controller, with the key {key}"
+    )]
+    OtherSigner {
+        set: String,
+        store: String,
+        key: String,
+    },
     /// A request to the named store failed.
     #[error("{store}: {reason}")]
     Store {

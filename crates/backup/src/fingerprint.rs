@@ -72,6 +72,28 @@ impl ClusterFingerprint {
         key == other_key || has_both(self) || has_both(other)
     }
 
+    /// Returns a short name for the cluster, which stays the same over restores.
+    pub fn name_cluster(&self) -> String {
+        let name = (self.kube_system_uid.as_ref()).or(self.authorities.values().next());
+        let name = name.unwrap_or(&self.etcd_cluster_id);
+        name.chars().take(8).collect()
+    }
+
+    /// Returns [`Self::name_cluster`], and the addresses by which a person knows the cluster.
+    pub fn describe_cluster(&self) -> String {
+        let urls = self
+            .peer_urls
+            .iter()
+            .filter_map(|url| url::Url::parse(url).ok());
+        let hosts: Vec<_> = urls
+            .filter_map(|url| Some(url.host_str()?.to_owned()))
+            .collect();
+        match hosts.join(", ").as_str() {
+            "" => self.name_cluster(),
+            hosts => format!("{} (etcd on {hosts})", self.name_cluster()),
+        }
+    }
+
     /// Returns true if the fingerprints have different CAs at the same path.
     pub fn has_other_ca(&self, other: &Self) -> bool {
         self.authorities.iter().any(|(path, key)| {

@@ -14,6 +14,8 @@ use std::{fs, io};
 
 const DIRECTORY: &str = "backup-key";
 const IDENTITY: &str = "identity.txt";
+/// A key that never leaves the controller. See [`KeyDirectory::create_local_identity`].
+const LOCAL_IDENTITY: &str = "local-identity.txt";
 const PASSPHRASE: &str = "passphrase.txt";
 const RECIPIENTS: &str = "recipients.txt";
 
@@ -131,11 +133,27 @@ impl KeyDirectory {
         let text = Secret::new(format!(
             "# Opens kopsrun's backup sets. Keep a copy outside the controller and the cluster.\n# public key: {}\n{SIGNED_BY}{}\n{}\n",
             identity.to_public(),
-            self.signer.fingerprint()?,
+            self.signer.fingerprint_with(&identity)?,
             identity.to_string().expose_secret()
         ));
         self.write_once(IDENTITY, text.expose())?;
         self.read_identities()
+    }
+
+    /// Returns the key with which an operation reads its own sets, on a controller that has none of
+    /// the inventory's keys. Creates it if there is none.
+    ///
+    /// # Errors
+    /// The file can't be written or read.
+    pub fn create_local_identity(&self) -> Result<Vec<Identity>, BackupError> {
+        let text = encryption::generate_identity().to_string();
+        self.write_once(LOCAL_IDENTITY, text.expose_secret())?;
+        self.read_local_identity()
+    }
+
+    pub(super) fn read_local_identity(&self) -> Result<Vec<Identity>, BackupError> {
+        let keys = self.read(LOCAL_IDENTITY, encryption::identities)?;
+        Ok(keys.unwrap_or_default())
     }
 
     /// Stores the passphrase for new sets, unless one is already stored.

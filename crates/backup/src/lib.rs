@@ -54,6 +54,7 @@ pub mod snapshot;
 pub mod store;
 #[cfg(test)]
 mod tests;
+mod trusted_signers;
 mod verification;
 
 pub use added_files::AddedFiles;
@@ -62,8 +63,8 @@ pub use api_server_references::{clean_path, paths_of_flag};
 pub use archive_certs::{EtcdFilesOfNodes, NodeSources, PATHS, take};
 pub use archived_host::ArchivedHost;
 pub use backup_set::{
-    BackupSet, CLUSTER_KIND, HISTORY_KIND, MANIFEST, SetListing, UnpackDirectory, find_stamp, list,
-    load, newest, newest_of,
+    BackupSet, CLUSTER_KIND, HISTORY_KIND, MANIFEST, SetListing, UnpackDirectory, find_stamp,
+    is_named_like_set, list, load, newest, newest_of,
 };
 pub use encryption::{DecryptionKeys, PublicKey, SetEncryption};
 pub use error::BackupError;
@@ -77,5 +78,6 @@ pub use restore::{PartialRestore, RestoreOptions, restore, same_authorities, sel
 pub use roles::{ControlPlaneArchive, HostRoles, RolesOfHosts};
 pub use secrets_at_rest::{ProviderKey, key_of_value};
 pub use set_directory::SetDirectory;
-pub use sign::{SetSigner, is_fingerprint};
+pub use sign::{IdentityFile, SetSigner, is_fingerprint};
+pub use trusted_signers::ListedSigner;
 pub use verification::{ApiServerReads, DrillVerification, RecoveryTime};

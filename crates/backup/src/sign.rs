@@ -4,11 +4,15 @@
 //! The signatures have OpenSSH's format, so `ssh-keygen -Y verify -n kopsrun-backup` reads them
 //! too.
 
-use super::error::BackupError;
+use super::encryption;
+use super::error::{BackupError, if_there};
+use super::trusted_signers::{ListedSigner, SignatureDoubt, TrustedSigners, describe_set};
+use age::secrecy::ExposeSecret;
+use age::x25519::Identity;
 use kopsrun_safe_types::foreign::JoinName;
 use kopsrun_safe_types::secret::Secret;
 use rand::RngExt;
-use russh::keys::ssh_key::private::{Ed25519Keypair, KeypairData};
+use russh::keys::ssh_key::private::Ed25519Keypair;
 use russh::keys::ssh_key::{HashAlg, LineEnding, SshSig};
 use russh::keys::{PrivateKey, PublicKey};
 use sha2::{Digest, Sha256};
@@ -18,20 +22,93 @@ use std::path::{Path, PathBuf};
 
 /// The suffix of a signature file.
 pub const ENDING: &str = ".sig";
-const NAMESPACE: &str = "kopsrun-backup";
 const KEY: &str = "key";
 const TRUSTED: &str = "trusted";
 const ANNOUNCED: &str = "announced";
 /// The prefix of the line in a backup key file that names the controller which made the key.
 pub(super) const SIGNED_BY: &str = "# sets are signed by: ";
 
-/// This controller's signing key, and its list of other trusted signers. Both are created on first use.
+/// The kind of a signed file. A signature for one kind is not valid for the other.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum SignedKind {
+    SetFile,
+    RunEntry,
+}
+
+impl SignedKind {
+    fn namespace(self) -> &'static str {
+        match self {
+            Self::SetFile => "kopsrun-backup",
+            Self::RunEntry => "kopsrun-run",
+        }
+    }
+}
+
+/// An age identity file. Each of its keys also gives a signing key, so one secret is enough to open
+/// sets and to write trusted ones.
+#[derive(Debug, Clone)]
+pub struct IdentityFile {
+    pub path: PathBuf,
+    pub text: Secret<String>,
+}
+
+impl IdentityFile {
+    /// Returns the public key and the signing key's fingerprint for each key in the file.
+    pub fn list_public_keys(&self) -> Vec<(encryption::PublicKey, String)> {
+        let keys = self.list_identities().into_iter();
+        keys.map(|key| (key.to_public(), name_key(&derive_key(&key))))
+            .collect()
+    }
+
+    /// Returns the fingerprints of the controllers that the file names.
+    pub fn list_named_signers(&self) -> impl Iterator<Item = &str> {
+        let lines = self.text.expose().lines();
+        lines.filter_map(|line| Some(line.strip_prefix(SIGNED_BY)?.trim()))
+    }
+
+    fn list_signing_keys(&self) -> impl Iterator<Item = SigningKeyFile> {
+        self.list_identities()
+            .into_iter()
+            .map(|identity| SigningKeyFile {
+                key: derive_key(&identity),
+                path: self.path.clone(),
+            })
+    }
+
+    fn list_identities(&self) -> Vec<Identity> {
+        // A file that can't be parsed is reported where sets are encrypted or opened with it.
+        encryption::identities(self.text.expose()).unwrap_or_default()
+    }
+}
+
+/// A signing key, and the file that it is read or derived from.
+struct SigningKeyFile {
+    key: PrivateKey,
+    path: PathBuf,
+}
+
+fn derive_key(identity: &Identity) -> PrivateKey {
+    let seed = Sha256::new()
+        .chain_update("kopsrun signing key\0")
+        .chain_update(identity.to_string().expose_secret());
+    Ed25519Keypair::from_seed(&seed.finalize().into()).into()
+}
+
+fn name_key(key: &PrivateKey) -> String {
+    key.fingerprint(HashAlg::Sha256).to_string()
+}
+
+/// This controller's signing keys, and the signers that it trusts.
 #[derive(Debug, Clone)]
 pub struct SetSigner {
     dir: PathBuf,
-    /// The operator's backup key files. The controllers that they name are trusted, so a new
-    /// controller needs only a set and its key.
-    pub key_files: Vec<PathBuf>,
+    /// The identity file in the state directory. It is read on each use, because it may be created
+    /// while a daemon runs.
+    stored_identity: PathBuf,
+    /// The files of `--identity`.
+    pub given_identities: Vec<IdentityFile>,
+    /// The signers of the inventory. If there are any, they replace those that the controller knows.
+    pub listed: Vec<ListedSigner>,
 }
 
 impl SetSigner {
@@ -39,38 +116,43 @@ impl SetSigner {
     pub fn in_state(state: &Path) -> Self {
         Self {
             dir: state.join("signing"),
-            key_files: vec![super::key_directory::identity_in_state(state)],
+            stored_identity: super::key_directory::identity_in_state(state),
+            given_identities: Vec::new(),
+            listed: Vec::new(),
         }
     }
 
-    /// Returns the fingerprint only on the first call, so that the operator is asked once to write it down.
+    /// Returns the fingerprint only on the first call, so that the operator is asked once to write it
+    /// down. Returns `None` if the inventory lists the signers.
     pub fn fingerprint_to_announce(&self) -> Option<String> {
+        if !self.listed.is_empty() {
+            return None;
+        }
         let key = self.fingerprint().ok()?;
+        super::backup_set::private_dir(&self.dir).ok()?;
         fs::File::create_new(self.dir.join(ANNOUNCED)).ok()?;
         Some(key)
     }
 
-    /// Returns the path of the private key, and creates the key if there is none.
+    /// Returns the file that has the signing key, and creates a key if there is none.
     ///
     /// # Errors
     /// The key can't be created, read or parsed.
     pub fn key_file(&self) -> Result<PathBuf, BackupError> {
-        self.key().map(|_| self.dir.join(KEY))
+        Ok(self.choose_key()?.path)
     }
 
-    /// Returns the fingerprint of each controller that a backup key file names, with that file.
-    pub fn list_named_by_keys(&self) -> Vec<(String, &Path)> {
-        let mut named = Vec::new();
-        // Skip pipes: they can be read only once, and that read is needed for the decryption key.
-        for file in self.key_files.iter().filter(|file| file.is_file()) {
-            let text = Secret::new(fs::read_to_string(file).unwrap_or_default());
-            let keys = text
-                .expose()
-                .lines()
-                .filter_map(|line| line.strip_prefix(SIGNED_BY));
-            named.extend(keys.map(|key| (key.to_owned(), file.as_path())));
-        }
-        named
+    /// Returns the identity file of the state directory, and then those of the command line.
+    pub fn list_identity_files(&self) -> Vec<IdentityFile> {
+        let stored = self.read_stored_identity().into_iter();
+        stored.chain(self.given_identities.clone()).collect()
+    }
+
+    fn read_stored_identity(&self) -> Option<IdentityFile> {
+        Some(IdentityFile {
+            text: Secret::new(fs::read_to_string(&self.stored_identity).ok()?),
+            path: self.stored_identity.clone(),
+        })
     }
 
     /// Returns the signing key's fingerprint, as `ssh-keygen -l` prints it.
@@ -78,25 +160,88 @@ impl SetSigner {
     /// # Errors
     /// The key can't be created, read or parsed.
     pub fn fingerprint(&self) -> Result<String, BackupError> {
-        Ok(self.key()?.fingerprint(HashAlg::Sha256).to_string())
+        Ok(name_key(&self.choose_key()?.key))
     }
 
-    /// Reads the signing key, and creates it if there is none.
-    fn key(&self) -> Result<PrivateKey, BackupError> {
-        let path = self.dir.join(KEY);
-        match fs::read_to_string(&path) {
-            Ok(text) => {
-                return PrivateKey::from_openssh(&text).map_err(|error| BackupError::Damaged {
-                    path,
-                    reason: format!("it is not a valid signing key: {error}"),
-                });
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(BackupError::io(&path)(error)),
+    /// Returns the fingerprint with which the controller signs once `identity` is its stored key.
+    pub(super) fn fingerprint_with(&self, identity: &Identity) -> Result<String, BackupError> {
+        let own = self.read_own_key()?;
+        Ok(name_key(
+            &own.map_or_else(|| derive_key(identity), |own| own.key),
+        ))
+    }
+
+    /// Returns true if the inventory lists signers, but none whose key this controller has.
+    pub fn is_unlisted(&self) -> bool {
+        !self.listed.is_empty() && !matches!(self.find_listed_key(), Ok(Some(_)))
+    }
+
+    fn find_listed_key(&self) -> Result<Option<SigningKeyFile>, BackupError> {
+        let files = self.list_identity_files();
+        let derived = files.iter().flat_map(IdentityFile::list_signing_keys);
+        let is_listed = |one: &SigningKeyFile| {
+            self.listed
+                .contains(&ListedSigner::without_end(name_key(&one.key)))
+        };
+        Ok(derived.chain(self.read_own_key()?).find(is_listed))
+    }
+
+    /// Chooses the key that other controllers are most likely to trust.
+    fn choose_key(&self) -> Result<SigningKeyFile, BackupError> {
+        // An identity that the inventory doesn't list may be known to somebody who has left.
+        if !self.listed.is_empty() {
+            let listed = self.find_listed_key()?;
+            return listed.map_or_else(|| self.create_own_key(), Ok);
         }
 
+        // Others may trust the controller's own key by its fingerprint, so it stays in use, unless
+        // the stored identity is a copy of another controller's.
+        let stored = self.read_stored_identity();
+        if let Some(own) = self.read_own_key()? {
+            let mut named = stored.iter().flat_map(IdentityFile::list_named_signers);
+            if named.all(|other| other == name_key(&own.key)) {
+                return Ok(own);
+            }
+        }
+        let mut of_stored = stored.iter().flat_map(IdentityFile::list_signing_keys);
+        if let Some(derived) = of_stored.next() {
+            return Ok(derived);
+        }
+
+        let given = self.given_identities.iter();
+        let Some(derived) = given.flat_map(IdentityFile::list_signing_keys).next() else {
+            return self.create_own_key();
+        };
+        // Later commands must trust these sets, also without `--identity`.
+        self.add(&name_key(&derived.key))?;
+        Ok(derived)
+    }
+
+    /// Reads the key that belongs to this controller alone. Returns `None` if there is none.
+    fn read_own_key(&self) -> Result<Option<SigningKeyFile>, BackupError> {
+        let path = self.dir.join(KEY);
+        let Some(text) = if_there(fs::read_to_string(&path)).map_err(BackupError::io(&path))?
+        else {
+            return Ok(None);
+        };
+        match PrivateKey::from_openssh(&text) {
+            Ok(key) => Ok(Some(SigningKeyFile { key, path })),
+            Err(error) => Err(BackupError::Damaged {
+                path,
+                reason: format!("it is not a valid signing key: {error}"),
+            }),
+        }
+    }
+
+    /// Returns the key of [`Self::read_own_key`], and creates it if there is none.
+    fn create_own_key(&self) -> Result<SigningKeyFile, BackupError> {
+        if let Some(own) = self.read_own_key()? {
+            return Ok(own);
+        }
+
+        let path = self.dir.join(KEY);
         let pair = Ed25519Keypair::from_seed(&rand::rng().random());
-        let encoded_key = PrivateKey::new(KeypairData::Ed25519(pair), "kopsrun backups")
+        let encoded_key = PrivateKey::new(pair.into(), "kopsrun backups")
             .and_then(|key| key.to_openssh(LineEnding::LF));
         let text = encoded_key.map_err(|error| BackupError::io(&path)(io::Error::other(error)))?;
         super::backup_set::private_dir(&self.dir)?;
@@ -110,49 +255,45 @@ impl SetSigner {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
                 Err(BackupError::io(&path)(error))
             }
-            _ => self.key(),
+            _ => self.create_own_key(),
         }
     }
 
     /// Returns the signature of `content` in PEM format.
-    pub(super) fn sign(&self, content: &[u8]) -> Result<String, BackupError> {
-        let signed = self.key()?.sign(NAMESPACE, HashAlg::Sha256, content);
-        signed
+    pub(super) fn sign(&self, kind: SignedKind, content: &[u8]) -> Result<String, BackupError> {
+        let key = self.choose_key()?.key;
+        key.sign(kind.namespace(), HashAlg::Sha256, content)
             .and_then(|signature| signature.to_pem(LineEnding::LF))
             .map_err(|error| BackupError::io(&self.dir)(io::Error::other(error)))
     }
 
-    /// Returns why the manifest is not trusted, or `None` if it is. A set that the operator has trusted by name needs no signature.
+    /// Reads whose signatures count now.
+    pub(super) fn read_trust(&self) -> Result<TrustedSigners, BackupError> {
+        let lines = self.list_trusted()?;
+        let own = self.read_own_key()?;
+        let mut known: Vec<String> = own.iter().map(|own| name_key(&own.key)).collect();
+        if self.listed.is_empty() {
+            known.extend(lines.iter().cloned());
+            for file in self.list_identity_files() {
+                known.extend(file.list_named_signers().map(str::to_owned));
+                known.extend(file.list_signing_keys().map(|one| name_key(&one.key)));
+            }
+        }
+
+        let known = known.into_iter().map(ListedSigner::without_end);
+        let keys = known.chain(self.listed.clone()).collect();
+        Ok(TrustedSigners { keys, lines })
+    }
+
+    /// Returns why a file of the set is not trusted, or `None` if it is.
     pub(super) fn check_signature(
         &self,
         set: &str,
-        manifest: &[u8],
+        content: &[u8],
         signature: Option<&[u8]>,
     ) -> Result<Option<SignatureDoubt>, BackupError> {
-        let trusted = self.list_trusted()?;
-        let sum = hex::encode(Sha256::digest(manifest));
-        if trusted
-            .iter()
-            .any(|line| *line == format!("set {set} {sum}"))
-        {
-            return Ok(None);
-        }
-
-        let Some(signature) = signature else {
-            return Ok(Some(SignatureDoubt::Unsigned));
-        };
-        let Some(signer) = find_signer(manifest, signature) else {
-            return Ok(Some(SignatureDoubt::Wrong));
-        };
-
-        let is_own = self.dir.join(KEY).exists() && self.fingerprint()? == signer;
-        let known = is_own
-            || trusted.contains(&signer)
-            || self
-                .list_named_by_keys()
-                .iter()
-                .any(|(key, _)| *key == signer);
-        Ok((!known).then_some(SignatureDoubt::Stranger(signer)))
+        let trusted = self.read_trust()?;
+        Ok(trusted.find_doubt(SignedKind::SetFile, set, content, signature))
     }
 
     /// Writes a small file of a set and its signature. The signature is written first.
@@ -162,7 +303,7 @@ impl SetSigner {
         file: &str,
         text: &[u8],
     ) -> Result<(), BackupError> {
-        let signature = self.sign(text)?;
+        let signature = self.sign(SignedKind::SetFile, text)?;
         super::backup_set::write_private(dir, &signature_file(file), signature.as_bytes())?;
         super::backup_set::write_private(dir, file, text)
     }
@@ -197,17 +338,15 @@ impl SetSigner {
     /// # Errors
     /// The list of trusted signers can't be read or written.
     pub fn trust_set(&self, set: &str, manifest: &[u8]) -> Result<(), BackupError> {
-        self.add(&format!(
-            "set {set} {}",
-            hex::encode(Sha256::digest(manifest))
-        ))
+        self.add(&describe_set(set, manifest))
     }
 
     fn add(&self, line: &str) -> Result<(), BackupError> {
         let mut lines = self.list_trusted()?;
-        if !lines.iter().any(|known| known == line) {
-            lines.push(line.to_owned());
+        if lines.iter().any(|known| known == line) {
+            return Ok(());
         }
+        lines.push(line.to_owned());
         self.write_trusted(&lines)
     }
 
@@ -234,39 +373,6 @@ impl SetSigner {
     }
 }
 
-/// The reason why a set is not trusted.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SignatureDoubt {
-    Unsigned,
-    /// The signature doesn't match the content.
-    Wrong,
-    /// The set is signed by an untrusted key with this fingerprint.
-    Stranger(String),
-}
-
-impl SignatureDoubt {
-    pub(super) fn error(self, set: &str, store: &str) -> BackupError {
-        let (why, hint) = match self {
-            Self::Unsigned => (
-                "it is not signed: somebody has put it there without its signature".to_owned(),
-                "if you copied it there yourself, give that directory as --backups-dir; or, only if nobody else could write there, trust it by its name: kopsrun backup trust SET".to_owned(),
-            ),
-            Self::Wrong => (
-                "its signature doesn't match the manifest: it was changed there".to_owned(),
-                "use another set, and find out who can write there".to_owned(),
-            ),
-            Self::Stranger(key) => (
-                format!("it was signed by another controller, with the key {key}"),
-                "add --identity with the backup key of your old controller; or take its fingerprint from your own notes, never from this message: kopsrun backup trust KEY".to_owned(),
-            ),
-        };
-        BackupError::Refused {
-            message: format!("{set} in {store} is not trusted: {why}"),
-            hints: vec![hint],
-        }
-    }
-}
-
 /// Returns true if `text` has the form of a key fingerprint (`SHA256:…`).
 pub fn is_fingerprint(text: &str) -> bool {
     text.strip_prefix("SHA256:")
@@ -274,10 +380,10 @@ pub fn is_fingerprint(text: &str) -> bool {
 }
 
 /// Returns the fingerprint of the key that has signed `content`, or `None` if `signature` is not of it.
-pub(super) fn find_signer(content: &[u8], signature: &[u8]) -> Option<String> {
+pub(super) fn find_signer(kind: SignedKind, content: &[u8], signature: &[u8]) -> Option<String> {
     let signature = SshSig::from_pem(signature).ok()?;
     let key = PublicKey::from(signature.public_key().clone());
-    key.verify(NAMESPACE, content, &signature).ok()?;
+    key.verify(kind.namespace(), content, &signature).ok()?;
     Some(key.fingerprint(HashAlg::Sha256).to_string())
 }
 
@@ -295,7 +401,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let old = SetSigner::in_state(&dir.path().join("old"));
         let new = SetSigner::in_state(&dir.path().join("new"));
-        let signature = old.sign(b"manifest").expect("signed");
+        let signature = old.sign(SignedKind::SetFile, b"manifest").expect("signed");
         let find_doubt = |signer: &SetSigner, what: &[u8], signature: Option<&str>| {
             signer
                 .check_signature("a", what, signature.map(str::as_bytes))
@@ -338,5 +444,20 @@ mod tests {
         }
         assert!(find_doubt(&new, b"manifest", Some(&signature)).is_some());
         assert!(find_doubt(&new, b"unsigned", None).is_some());
+    }
+
+    /// Inventories list this fingerprint, so the derivation must never change.
+    #[test]
+    fn an_identity_gives_the_same_signing_key_in_every_release() {
+        let file = IdentityFile {
+            path: PathBuf::new(),
+            text: Secret::new(
+                include_str!("../../../tests/vectors/stored/backups/identity.txt").to_owned(),
+            ),
+        };
+        assert_eq!(
+            file.list_public_keys()[0].1,
+            "SHA256:NRGli7mhz9D50h9x2lNWxgvPfL6aSUkbHhzJ0TLKceQ"
+        );
     }
 }

@@ -47,6 +47,8 @@ pub(super) struct HostKeyInspector {
     pub(super) scan: bool,
     /// The fingerprint of the only key that is accepted, whatever the policy says.
     pub(super) pinned: Option<String>,
+    /// The fingerprint of a key that is accepted although the files have another one, or none.
+    pub(super) admitted: Option<String>,
     questions: Arc<HostKeyQuestions>,
 }
 
@@ -77,6 +79,7 @@ impl HostKeyInspector {
             known,
             scan: false,
             pinned: None,
+            admitted: None,
             questions: Arc::clone(questions),
         })
     }
@@ -170,6 +173,15 @@ impl HostKeyInspector {
                 })?;
                 Ok(false)
             }
+            KnownHostsMatch::Unknown | KnownHostsMatch::Changed(_)
+                if self.admitted.as_ref() == Some(&fingerprint)
+                    && self.questions.answer(&name, &fingerprint) != Some(false) =>
+            {
+                // A timer's sandbox has no writable known_hosts.
+                let _admitted_again =
+                    known_hosts::replace(&self.rules.user_files, &name, key, self.rules.hash);
+                Ok(false)
+            }
             KnownHostsMatch::Changed(_) if self.rules.policy == HostKeyPolicy::Off => Ok(true),
             KnownHostsMatch::Changed(expected) => Err(LinkError::HostKeyChanged {
                 host,
@@ -240,6 +252,11 @@ impl HostKeyInspector {
 
 fn fingerprint(key: &PublicKey) -> String {
     key.fingerprint(HashAlg::Sha256).to_string()
+}
+
+/// Returns the fingerprint of the key in a `.pub` file, or `None` if it has none.
+pub fn fingerprint_of_line(line: &str) -> Option<String> {
+    Some(fingerprint(&PublicKey::from_openssh(line.trim()).ok()?))
 }
 
 fn unreadable(host: &str, file: &std::path::Path, error: &io::Error) -> LinkError {

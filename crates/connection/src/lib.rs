@@ -44,7 +44,9 @@ mod target;
 
 pub use error::{KnownAs, LinkError};
 pub use file_content::{BlobContent, BlobSource};
-pub use host_key::{HostKey, HostKeyVerdict, replace_known_host, scan_host_key};
+pub use host_key::{
+    HostKey, HostKeyVerdict, fingerprint_of_line, replace_known_host, scan_host_key,
+};
 pub use pool::{ConnectionPool, ExecOutput, HostLink, HostStream, HostTunnel};
 pub use resolve::SharedRoute;
 pub use settings::{

@@ -38,6 +38,8 @@ pub(super) struct SharedPool {
     known_hosts: KnownHostsCache,
     /// Fingerprints, by [`pin_name`].
     pinned_keys: Mutex<HashMap<String, String>>,
+    /// Fingerprints, by [`pin_name`].
+    admitted_keys: Mutex<HashMap<String, String>>,
     /// Hosts that are being connected to.
     sockets: Semaphore,
     pub(super) logins: Semaphore,
@@ -110,6 +112,7 @@ impl ConnectionPool {
             keys: Arc::default(),
             known_hosts: KnownHostsCache::default(),
             pinned_keys: Mutex::default(),
+            admitted_keys: Mutex::default(),
             handshakes: Mutex::default(),
             bastions: Mutex::default(),
             bastion_states: Mutex::default(),
@@ -166,6 +169,17 @@ impl ConnectionPool {
                 link.close().await;
             }
         }
+    }
+
+    /// Accepts the key with this fingerprint from now on, unless it is revoked, or a person has rejected it. Returns false if it was
+    /// admitted before.
+    pub fn admit_host_key(&self, target: &ConnectionTarget, fingerprint: &str) -> bool {
+        let Some(last) = target.connection.last_hop() else {
+            return false;
+        };
+        let mut keys = lock(&self.0.admitted_keys);
+        let before = keys.insert(pin_name(&target.name, last), fingerprint.to_owned());
+        before.as_deref() != Some(fingerprint)
     }
 
     pub(super) async fn scan_key(&self, target: &ConnectionTarget) -> Result<HostKey, LinkError> {
@@ -277,6 +291,7 @@ impl SharedPool {
     fn inspector(&self, host: &str, hop: &SshHop) -> Result<HostKeyInspector, LinkError> {
         let mut inspector = HostKeyInspector::new(host, hop, &self.questions, &self.known_hosts)?;
         inspector.pinned = lock(&self.pinned_keys).get(&pin_name(host, hop)).cloned();
+        inspector.admitted = lock(&self.admitted_keys).get(&pin_name(host, hop)).cloned();
         Ok(inspector)
     }
 

@@ -351,13 +351,15 @@ pub fn cluster_runs(
 
 /// Returns the key that identifies an inventory on this controller.
 pub fn inventory_key(sources: &[PathBuf]) -> String {
-    let names = sources.iter().map(|path| {
-        path.canonicalize()
-            .unwrap_or_else(|_| path.clone())
-            .display()
-            .to_string()
-    });
+    let paths = resolve_links(sources).into_iter();
+    let names = paths.map(|path| path.display().to_string());
     names.collect::<Vec<_>>().join(",")
+}
+
+/// Returns the paths without symbolic links. One that doesn't exist stays as it is.
+pub fn resolve_links(paths: &[PathBuf]) -> Vec<PathBuf> {
+    let resolve = |path: &PathBuf| path.canonicalize().unwrap_or_else(|_| path.clone());
+    paths.iter().map(resolve).collect()
 }
 
 /// Returns a predicate that is false for sets that are known to belong to another cluster. The sets
@@ -377,7 +379,9 @@ pub async fn sets_of_this_cluster(
             authorities: fingerprint::authorities(&set.manifest.nodes).unwrap_or_default(),
             ..ClusterFingerprint::default()
         };
-        !is_other(&archived) && meant.as_ref().is_none_or(|meant| may_be(set, meant))
+        !is_other(&archived)
+            && !set.manifest.cluster.as_ref().is_some_and(&is_other)
+            && meant.as_ref().is_none_or(|meant| may_be(set, meant))
     })
 }
 

@@ -369,6 +369,27 @@ pub fn open(root: &Path, id: &str) -> Result<(RunMeta, Vec<EventRecord>), RunErr
     Ok((meta(&dir)?, records))
 }
 
+/// Reads the record in `dir` without the events of single tasks, which are nearly all of a long run. The last event is always there.
+///
+/// # Errors
+/// The record can't be read.
+pub fn read_outline(dir: &Path) -> Result<(RunMeta, Vec<EventRecord>), RunError> {
+    const LEFT_OUT: [&str; 4] = ["host_result", "task_started", "loop_finished", "progress"];
+    let path = dir.join("events.jsonl");
+    let text = fs::read(&path).map_err(RunError::io(&path))?;
+    let text = String::from_utf8_lossy(&text);
+
+    let mut lines = text.lines();
+    let last = lines.next_back();
+    let lines = lines.filter(|line| {
+        let kind = line.split_once(r#""event":""#).unwrap_or_default().1;
+        !LEFT_OUT.iter().any(|name| kind.starts_with(name))
+    });
+    let events = lines.chain(last);
+    let events = events.filter_map(|line| serde_json::from_str(line).ok());
+    Ok((meta(dir)?, events.collect()))
+}
+
 /// The full name of a run that was named in full, by its last letters, or as `last`.
 ///
 /// # Errors

@@ -96,6 +96,10 @@ impl Operation for AddOptions {
         Some(self.nodes.clone())
     }
 
+    fn list_new_machines(&self, _: &RunContext) -> Vec<String> {
+        self.nodes.clone()
+    }
+
     fn command(&self) -> &'static str {
         COMMAND
     }

@@ -7,8 +7,10 @@ use kopsrun_facts::etcd::status;
 use kopsrun_journal::{EventSink, RunEnd, RunEvent};
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, StateReader};
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
+use kopsrun_step_engine::shared_host_keys::share_host_keys;
 use kopsrun_step_engine::{
-    OperationError, OperationPlan, RunContext, StepsEnd, overtaken, playbook_path, shown_plan,
+    OperationError, OperationPlan, RunContext, StepsEnd, overtaken, playbook_path, shared_history,
+    shown_plan,
 };
 use kopsrun_steps::data_gate;
 use kopsrun_steps::outcome::{self, ClusterWatch, NOT_WATCHED};
@@ -84,6 +86,10 @@ async fn execute_locked<O: Operation>(
     }
 
     Box::pin(run_first_waits(cx, &plan)).await?;
+    if !plan.part.planned.is_empty() {
+        let keys = Box::pin(share_host_keys(cx, operation.list_new_machines(cx)));
+        tokio::join!(keys, Box::pin(shared_history::share_begin(cx)));
+    }
     let run_steps = |steps| kopsrun_step_engine::run(steps, cx, &cx.site.hint_completer, &cx.stop);
     let prepared = run_steps(&plan.part.preparation).await?;
     if !prepared.is_done() {

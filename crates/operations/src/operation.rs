@@ -37,6 +37,11 @@ pub(crate) trait Operation {
         None
     }
 
+    /// Returns the hosts that may have new machines. The other controllers get their host keys.
+    fn list_new_machines(&self, _: &RunContext) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Returns the command as it is typed, which is also the name of the operation's runs.
     fn command(&self) -> &'static str;
 

@@ -32,6 +32,10 @@ impl Operation for ReinstallOptions {
 
     const WATCHES_KUBERNETES: bool = false;
 
+    fn list_new_machines(&self, cx: &RunContext) -> Vec<String> {
+        kopsrun_step_engine::groups::servers(&cx.site)
+    }
+
     fn command(&self) -> &'static str {
         COMMAND
     }

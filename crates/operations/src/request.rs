@@ -11,7 +11,9 @@ use kopsrun_facts::copy_binary;
 use kopsrun_journal::{EventSink, RunEnd, RunMeta};
 use kopsrun_state::{ClusterState, PlanResult};
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
-use kopsrun_step_engine::{OperationError, RunContext, RunMode, overtaken, run_identity};
+use kopsrun_step_engine::{
+    OperationError, RunContext, RunMode, overtaken, run_identity, shared_history,
+};
 use kopsrun_tools::backup::store_copies;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -106,17 +108,19 @@ pub(super) fn parse_options<O: RequestOptions + DeserializeOwned>(meta: &RunMeta
 }
 
 /// Records the end of the run, and returns its report.
-pub(super) fn finish_run(
+pub(super) async fn finish_run(
     cx: &RunContext,
     ended: Result<OperationReport, OperationStop>,
 ) -> std::io::Result<OperationReport> {
     let report = ended.or_else(OperationStop::into_report)?;
-    cx.emit_synced(cx.site.hint_completer.build_end_event(
+    let finished = cx.site.hint_completer.build_end_event(
         report.end,
         report.exit_code,
         report.message.clone(),
         &report.next,
-    ))?;
+    );
+    shared_history::share_end(&cx.site, &cx.run, Some(&finished), cx).await;
+    cx.emit_synced(finished)?;
     Ok(report)
 }
 
@@ -161,6 +165,9 @@ impl OperationRequest {
                 if let Self::Apply(options) = self {
                     options.connect_hosts(&cx.site).await;
                 }
+                if cx.run.meta().parent.is_none() {
+                    Box::pin(shared_history::close_finished_runs(&cx.site, cx)).await;
+                }
                 Ok(run_identity::record(&cx.site, &cx.run).await?)
             };
             cx.read_before_steps(identify).await?;
@@ -180,7 +187,7 @@ impl OperationRequest {
         if cx.run.meta().parent.is_none() && !cx.mode.plan_only {
             Box::pin(store_copies::catch_up(cx)).await;
         }
-        let report = finish_run(cx, ended)?;
+        let report = Box::pin(finish_run(cx, ended)).await?;
         match report.end {
             RunEnd::Done => copy_binary::clear(cx),
             // A refused run has begun nothing to resume, so its cached binaries are not needed.

@@ -36,7 +36,7 @@ mod store;
 mod viewer;
 
 pub use http::users::new_token;
-pub use pages::{WrittenReport, report};
+pub use pages::{MonthOfRuns, WrittenReport, report, report_month};
 pub use run_processes::SpawnKopsrun;
 pub use service::LocalHealing;
 pub use settings::{ServerSettings, read};

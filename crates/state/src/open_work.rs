@@ -6,6 +6,7 @@ use kopsrun_facts::open_runs::{OpenRun, list_open_runs};
 use kopsrun_facts::unrecorded::NOT_RECORDED;
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::run_identity::RunIdentity;
+use kopsrun_step_engine::shared_history::{ClusterMarks, read_recent};
 use kopsrun_tools::backup::schedule::JobDirectory;
 use kopsrun_tools::backup::schedule::JobOverview;
 use serde::{Deserialize, Serialize, Serializer};
@@ -24,7 +25,10 @@ impl ClusterState {
                 .map(|cluster| RunIdentity::from_fingerprint(&cluster.fingerprint))
                 .fold(of_hosts, RunIdentity::merge);
             let runs = cluster_identity::cluster_runs(&reader.site, cluster.as_ref(), &identity);
-            Ok(list_open_runs(&runs))
+            let marks = ClusterMarks::new(&reader.site, identity);
+            // A store that can't be read is reported with the backups.
+            let history = read_recent(&reader.site, marks, &runs).await;
+            Ok(list_open_runs(&runs, &history))
         })
         .map(Vec::as_slice)
     }

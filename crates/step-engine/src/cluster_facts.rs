@@ -26,8 +26,12 @@ struct CacheOwner {
 
 /// Returns the cache below the controller's `state` directory for [`ClusterSite::cluster`].
 pub fn directory(state: &Path, cluster: &str) -> PathBuf {
-    let name = hex::encode(&Sha256::digest(cluster)[..16]);
-    state.join("cluster-facts").entry(&name)
+    state.join("cluster-facts").entry(name_inventory(cluster))
+}
+
+/// Returns a file name for [`ClusterSite::cluster`].
+pub(crate) fn name_inventory(cluster: &str) -> String {
+    hex::encode(&Sha256::digest(cluster)[..16])
 }
 
 /// Drops the cached facts that may describe other machines: all of them unless they are known to

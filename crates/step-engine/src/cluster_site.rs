@@ -5,10 +5,11 @@ use crate::hint::HintCompleter;
 use crate::host_attempts::{DownHosts, PendingHosts};
 use crate::host_variables::{HostVariables, RenderVariable};
 use crate::playbook_path::StepFiles;
+use crate::shared_host_keys::SharedHostKeys;
 use crate::{OperationError, until_stopped};
 use kopsrun_backup::DecryptionKeys;
 use kopsrun_backup::store::BackupStore;
-use kopsrun_backup::{HostRoles, SetDirectory};
+use kopsrun_backup::{HostRoles, PublicKey, SetDirectory};
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_cluster::machine::MachineModel;
 use kopsrun_cluster::{ChangeObserver, RemoteHost, RemoteHostError};
@@ -77,6 +78,9 @@ pub struct ClusterSite {
     pub kubeconfig: Option<PathBuf>,
     /// The keys that decrypt backup sets.
     pub backup_keys: DecryptionKeys,
+    /// The public keys for which the inventory has all new sets encrypted. Empty if it names none.
+    pub recipients: Vec<PublicKey>,
+    pub host_keys: SharedHostKeys,
     /// The paths of the inventory. They identify the cluster on this controller if its hosts cannot
     /// (see `crate::run_identity`).
     pub cluster: String,
@@ -205,14 +209,33 @@ impl ClusterSite {
     pub async fn host(&self, name: &str) -> Result<RemoteHost, LinkFailure> {
         // Boxed, because nearly every future contains this one, and rustc limits how deeply futures
         // may be nested.
-        Box::pin(self.connect_host(name, self.is_for_report)).await
+        Box::pin(self.connect_or_learn_key(name, self.is_for_report)).await
     }
 
     /// Like [`Self::host`], but does not wait for a host that does not answer (see
     /// [`HostLink::wait_for_silence`]). Use it if another host can do the work, or if the result is
     /// only displayed.
     pub async fn host_unless_silent(&self, name: &str) -> Result<RemoteHost, LinkFailure> {
+        Box::pin(self.connect_or_learn_key(name, true)).await
+    }
+
+    /// Like [`Self::host_unless_silent`], but learns no host key from other hosts.
+    pub(crate) async fn connect_known_host(&self, name: &str) -> Result<RemoteHost, LinkFailure> {
         Box::pin(self.connect_host(name, true)).await
+    }
+
+    async fn connect_or_learn_key(
+        &self,
+        name: &str,
+        skips_silent: bool,
+    ) -> Result<RemoteHost, LinkFailure> {
+        let connected = self.connect_host(name, skips_silent).await;
+        if let Err(LinkFailure::Link(error)) = &connected
+            && self.learn_host_key(name, error).await
+        {
+            return self.connect_host(name, skips_silent).await;
+        }
+        connected
     }
 
     async fn connect_link(&self, link: &HostLink, skips_silent: bool) -> Result<(), LinkError> {

@@ -28,6 +28,8 @@ pub mod playbook_path;
 pub mod report;
 pub mod run_context;
 pub mod run_identity;
+pub mod shared_history;
+pub mod shared_host_keys;
 pub mod shown_plan;
 pub mod step;
 pub mod step_directory;
@@ -141,6 +143,9 @@ impl From<BackupError> for OperationError {
     fn from(error: BackupError) -> Self {
         match error {
             BackupError::Refused { message, hints } => Self::new(message).hints(hints),
+            BackupError::OtherSigner { .. } => Self::new(error.to_string())
+                .hint("if it is your team's, add its fingerprint to kopsrun_signers in the inventory; take it from the key's owner, never from this message")
+                .hint(suggest_command("without that variable, add --identity with the backup key of your old controller, or trust the fingerprint from your own notes", "kopsrun backup trust KEY")),
             BackupError::RemoteHost(error) => error.into(),
             BackupError::NoSet { ref sets, .. } => {
                 let hint = if sets.is_empty() { suggest_command("take one while the nodes are healthy", "kopsrun backup create --only certs") } else { format!("available sets: {}", sets.join(", ")).into() };

@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use kopsrun_journal::{EventSink, RecordedRun, RunEnd, RunEvent, RunMeta, RunState, RunSummary};
 use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeSet;
+use std::path::Path;
 
 /// A file of the run record. It holds the id of the run that completed the work, which may be the
 /// same run.
@@ -42,6 +43,8 @@ pub fn refuse_closed(run: &RecordedRun) -> Result<(), OperationError> {
         format!("another run has finished this rotation or rolled it back: {by}")
     } else if run.meta().command == RESTORE_ETCD {
         format!("another run has restored this backup set since this one stopped: {by}")
+    } else if !NODE_CHANGES.contains(&run.meta().command.as_str()) {
+        format!("another run has finished this work since this one stopped: {by}")
     } else {
         let nodes = crate::wording::list_some(list_nodes(run.meta(), &["node", "nodes"]));
         format!("another run has replaced, added or removed {nodes} since this one stopped: {by}")
@@ -69,7 +72,7 @@ fn is_rotation(meta: &RunMeta) -> bool {
 
 /// Returns true if `later` has added, replaced or removed all nodes that `earlier` was about, or
 /// has finished its rotation or its restore.
-fn has_overtaken(later: &RunMeta, earlier: &RunMeta) -> bool {
+pub(crate) fn has_overtaken(later: &RunMeta, earlier: &RunMeta) -> bool {
     if later.command == RESTORE_ETCD {
         // The other options only permit the restore. A child run is resumed with its parent.
         return earlier.command == RESTORE_ETCD
@@ -88,7 +91,11 @@ fn has_overtaken(later: &RunMeta, earlier: &RunMeta) -> bool {
     }
 
     let nodes = list_nodes(earlier, &["node", "nodes"]);
-    !nodes.is_empty() && nodes.is_subset(&list_nodes(later, &["node", "nodes", "with"]))
+    let is_node_change = |meta: &RunMeta| NODE_CHANGES.contains(&meta.command.as_str());
+    is_node_change(earlier)
+        && is_node_change(later)
+        && !nodes.is_empty()
+        && nodes.is_subset(&list_nodes(later, &["node", "nodes", "with"]))
 }
 
 /// Closes the earlier runs that this run has overtaken. Call it when this run has done all its
@@ -122,7 +129,7 @@ pub fn close_earlier_runs(cx: &RunContext, end: RunEnd) -> std::io::Result<()> {
             run.state != RunState::Running && !run.meta.only_plans() && !is_over(&cx.site, &run);
         if is_open
             && has_overtaken(meta, &run.meta)
-            && let Err(why) = close_run(cx, &run)
+            && let Err(why) = close_run(&cx.site.runs, &run, meta)
         {
             cx.warn(
                 None,
@@ -133,14 +140,14 @@ pub fn close_earlier_runs(cx: &RunContext, end: RunEnd) -> std::io::Result<()> {
     Ok(())
 }
 
-fn close_run(cx: &RunContext, run: &RunSummary) -> std::io::Result<()> {
-    let current = cx.run.meta();
-    std::fs::write(cx.site.runs.entry(&run.meta.id).join(CLOSED), &current.id)?;
+/// Closes a `run` in the directory `runs`, whose work the run `current` has finished.
+pub(crate) fn close_run(runs: &Path, run: &RunSummary, current: &RunMeta) -> std::io::Result<()> {
+    std::fs::write(runs.entry(&run.meta.id).join(CLOSED), &current.id)?;
     if !run.is_unfinished() {
         return Ok(());
     }
 
-    let reopened = RecordedRun::reopen(&cx.site.runs, &run.meta.id, &current.user, None);
+    let reopened = RecordedRun::reopen(runs, &run.meta.id, &current.user, None);
     let (record, _) = reopened.map_err(std::io::Error::other)?;
     record.emit_synced(RunEvent::RunFinished {
         end: RunEnd::Failed,
@@ -164,7 +171,7 @@ mod tests {
     fn a_run_is_overtaken_when_none_of_its_nodes_is_left() {
         let meta = |options| RunMeta {
             options,
-            ..RunMeta::new("test", &[], Vec::new())
+            ..RunMeta::new("replace-node", &[], Vec::new())
         };
         let replace = meta(json!({ "node": "a", "with": "b" }));
         let add_both = meta(json!({ "nodes": ["a", "b"] }));

@@ -104,8 +104,9 @@ impl RunIdentity {
     }
 
     pub fn from_fingerprint(print: &ClusterFingerprint) -> Self {
+        let keys = print.authorities.values().chain(&print.ca_history);
         Self {
-            authorities: print.authorities.values().cloned().collect(),
+            authorities: keys.cloned().collect(),
             machines: BTreeSet::new(),
         }
     }

@@ -4,6 +4,7 @@
 use crate::cluster_site::{ClusterSite, NoConfirmation};
 use crate::host_variables::HostVariables;
 use crate::playbook_path::StepFiles;
+use crate::shared_host_keys::SharedHostKeys;
 use crate::{OperationPlan, RunContext, RunMode};
 use kopsrun_backup::SetDirectory;
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
@@ -73,6 +74,8 @@ fn make_site(dir: &Path, inventory: &str) -> ClusterSite {
         stores: Vec::new(),
         kubeconfig: None,
         backup_keys: Default::default(),
+        recipients: Vec::new(),
+        host_keys: SharedHostKeys::new(dir, "", Arc::new(kopsrun_journal::NullSink)),
         cluster: String::new(),
         consent: Arc::new(NoConfirmation),
         hint_completer: Default::default(),

@@ -226,6 +226,8 @@ define_variables! {
 define_variables! {
     /// The names of the variables that are read from the group `all`, and for no host.
     OF_ALL {
+        KOPSRUN_RECIPIENTS: Json = "kopsrun_recipients";
+        KOPSRUN_SIGNERS: Json = "kopsrun_signers";
         KOPSRUN_STORES: Json = "kopsrun_stores";
     }
 }

@@ -20,7 +20,7 @@ const WITHOUT_STEP_FILES: &str = "access dashboard, access kubeconfig, access tu
     backup create, backup diff, backup fetch, backup import, backup list, backup prune, backup show, \
     backup schedule add, backup trust, bundle, certs check, certs list, etcd status, heal now, heal pause, heal resume, \
     init, node cordon, node diff, node label, node taint, node uncordon, restore certs, \
-    secrets status, status";
+    runs, runs dismiss, runs report, runs show, secrets status, status";
 
 /// The commands that are also programs of Ansible. Only they have its `-c` and `--version`.
 const OF_ANSIBLE: [&str; 9] = [

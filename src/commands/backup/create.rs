@@ -2,7 +2,7 @@
 
 use super::drill::DrillArgs;
 use super::prune::PruneBackupsArgs;
-use super::{begin, finish, hosts};
+use super::{OWN_KEY, begin, finish, hosts};
 use crate::backup::retention::RetentionPolicy;
 use crate::backup::{BackupSet, PATHS};
 use crate::cli::block_on;
@@ -13,7 +13,9 @@ use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::cli::skip_check::{SafetyCheck, SkippedChecks, offer_checks};
 use crate::facts::backup_catalog::HistoryCheck;
+use crate::step_engine::OperationError;
 use crate::step_engine::cluster_site::ClusterSite;
+use crate::step_engine::hint::{suggest_command, suggest_options};
 use crate::step_engine::wording::count_of;
 use crate::tools::{backup, backup_certs};
 use clap::{Args, ValueEnum};
@@ -32,7 +34,8 @@ kubeconfigs and every file that the API server's flags name. The set is
 compressed, and is listed only after it has been read back.
 
 A backup set contains private keys, so it is encrypted unless you give --plain.
-On a terminal, you are asked once how. Otherwise a key is created in
+The inventory variable kopsrun_recipients says for whom. Without it, you are
+asked once on a terminal. Otherwise a key is created in
 ~/.local/state/kopsrun/backup-key. Keep a copy of it outside the controller.
 
 The set is copied to the stores (--store, or the inventory variable
@@ -98,8 +101,9 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
     args.check_part()?;
     let site = args.operation.site_with_hosts(context)?;
     let hosts = hosts(&site, &args.operation)?;
-    let key = args.job.encryption.choose_key(&args.operation, context)?;
-    let (created, set) = create_set(args, &site, hosts, &key, context)?;
+    let key = args.job.encryption.choose_key(&site, context)?;
+    let objection = check_settings(&site);
+    let (created, set) = create_set(args, &site, hosts, &key, objection.is_ok(), context)?;
     let Some(set) = set else {
         return Ok(created);
     };
@@ -123,11 +127,10 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
         );
         return Err(CliFailure::new(ExitKind::Failed, why)
             .hint("copy the key to a place outside the controller and the cluster")
-            .hint("where each run begins with an empty home directory, as in a container, give --recipient KEY"));
+            .hint("where each run begins with an empty home directory, as in a container, set kopsrun_recipients in the inventory"));
     }
 
-    // The misspelt name may be that of the stores, so the set may have no copy.
-    crate::facts::inventory_names::check_variable_names(&site).map_err(|mut why| {
+    objection.map_err(|mut why| {
         why.message = format!("the backup set was taken, but {}", why.message);
         CliFailure {
             kind: ExitKind::Input,
@@ -156,12 +159,30 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
     Ok(code.max(created))
 }
 
+/// Fails if a setting makes the set less useful than it seems. The set is taken all the same.
+fn check_settings(site: &ClusterSite) -> Result<(), OperationError> {
+    // The misspelt name may be that of the stores, so the set may have no copy.
+    crate::facts::inventory_names::check_variable_names(site)?;
+    if site.backups.signer.is_unlisted() {
+        let why = "other controllers don't trust it: this one has no key of kopsrun_signers";
+        return Err(OperationError::new(why)
+            .hint(suggest_options("give a listed key", "--identity FILE"))
+            .hint(suggest_command(
+                "or add this controller's key to that variable; to show it",
+                "kopsrun backup trust",
+            )));
+    }
+    Ok(())
+}
+
 /// Creates the set and copies it to the stores. Returns the exit code, and the set if there is one.
+/// `may_pass` is false if the command will fail whatever the set has.
 fn create_set(
     args: &CreateBackupArgs,
     site: &ClusterSite,
     hosts: Vec<String>,
     key: &KeyChoice,
+    may_pass: bool,
     context: &CommandContext,
 ) -> Result<(u8, Option<BackupSet>), CliFailure> {
     let record = begin(
@@ -179,6 +200,11 @@ fn create_set(
                 HistoryCheck::Everywhere
             };
             let seal = key.encryption(&record)?;
+            if !matches!(key, KeyChoice::Given(_)) {
+                let name = super::schedule::name_key(&seal);
+                let written = record.write_file(OWN_KEY, name.as_bytes());
+                written.map_err(|error| OperationError::new(error.to_string()))?;
+            }
             let more = args.more.clone();
             match args.only {
                 Some(BackupPart::Etcd) => backup::snapshot::take(site, &seal, check, &record).await,
@@ -194,10 +220,8 @@ fn create_set(
             }
         };
         let taken = run_record::stop_at_signal(site, &record, context, Box::pin(taken)).await;
-        let code = finish(context, &record, &site.places(), &taken, |set| {
-            sentence(set, key)
-        })
-        .await?;
+        let describe = |set: &BackupSet| sentence(set, key);
+        let code = finish(context, &record, site, &taken, may_pass, describe).await?;
 
         Ok((code, taken.ok()))
     })

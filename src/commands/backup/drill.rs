@@ -203,14 +203,9 @@ pub(super) fn run(
                 why.hints.clone(),
             ),
         };
-        record
-            .emit_synced(context.hint_completer.build_end_event(
-                end,
-                exit_code,
-                Some(message),
-                &next,
-            ))
-            .map_err(run_record::unwritable)?;
+        let completer = &context.hint_completer;
+        let finished = completer.build_end_event(end, exit_code, Some(message), &next);
+        run_record::finish(&site, &record, finished).await?;
         Ok(exit_code)
     })
 }

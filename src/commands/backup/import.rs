@@ -36,7 +36,7 @@ pub(super) struct ImportSnapshotArgs {
 
 pub(super) fn run(args: &ImportSnapshotArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
-    let key = args.encryption.choose_key(&args.operation, context)?;
+    let key = args.encryption.choose_key(&site, context)?;
     let seal = key.encryption(&StderrProgress)?;
     let set = block_on(context, async {
         let set = snapshot::import(&site, context.path(&args.file), seal).await?;

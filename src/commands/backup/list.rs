@@ -3,13 +3,14 @@
 use super::{fail_if_unlisted, find_set, report_damaged, set_not_found};
 use crate::backup::manifest::{SetRecipients, SnapshotManifest};
 use crate::backup::store::ListingDepth;
-use crate::backup::{BackupSet, DrillVerification};
+use crate::backup::{BackupSet, ClusterFingerprint, DrillVerification};
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::facts::backup_catalog::{self, SetCopies, merge_listings};
+use crate::facts::cluster_identity::find_fingerprint;
 use crate::output::color::LineTone;
 use crate::output::report::{ReportText, format_age};
 use crate::output::table::TextTable;
@@ -17,12 +18,13 @@ use crate::step_engine::wording::{count_of, format_duration, list_some};
 use crate::tools::backup::fetch;
 use clap::Args;
 use jiff::Timestamp;
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 /// List backup sets
 ///
-/// A set is VERIFIED when it has passed a restore drill (`kopsrun backup drill`).
+/// A set is VERIFIED when it has passed a restore drill (`kopsrun backup drill`). With an inventory, the sets of other clusters are listed only with -v.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  kopsrun backup list\n  kopsrun backup list -i inventory.yml --store s3://backups/prod"
@@ -96,7 +98,12 @@ pub(super) fn list(args: &ListBackupsArgs, context: &CommandContext) -> Result<u
     let (listings, listing_errors) = block_on(context, async {
         Ok(backup_catalog::list_locations(&places, ListingDepth::All).await?)
     })?;
-    let entries = merge_listings(&listings);
+    let mut entries = merge_listings(&listings);
+    let all_count = entries.len();
+    if context.verbosity == 0 && all_count > 0 {
+        let is_ours = super::match_cluster(&args.operation, context)?;
+        entries.retain(|entry| is_ours(entry.set));
+    }
 
     if context.format == OutputFormat::Json {
         let all: Result<Vec<_>, _> = entries.iter().map(document).collect();
@@ -110,6 +117,12 @@ pub(super) fn list(args: &ListBackupsArgs, context: &CommandContext) -> Result<u
                 .all(|listing| listing.found.damaged.is_empty())
         {
             report.line(LineTone::Plain, "no backup sets yet");
+        }
+
+        if entries.len() < all_count {
+            let others = count_of(all_count - entries.len(), "set");
+            let text = format!("not listed: {others} of other clusters; -v lists all");
+            report.line(LineTone::Dim, &text);
         }
 
         let known = crate::backup::KnownClusters::read(&places.here).unwrap_or_default();
@@ -130,7 +143,9 @@ pub(super) fn list(args: &ListBackupsArgs, context: &CommandContext) -> Result<u
     let damaged = listings
         .into_iter()
         .flat_map(|location_listing| location_listing.found.damaged);
-    report_damaged(damaged.collect())?;
+    let mut damaged = damaged.collect();
+    super::warn_of_other_signers(&mut damaged, context);
+    report_damaged(damaged)?;
     fail_if_unlisted(listing_errors)
 }
 
@@ -142,6 +157,7 @@ fn draw_list(entries: &[SetCopies<'_>]) -> ReportText {
 
     let mut table = TextTable::new([
         "SET",
+        "CLUSTER",
         "AGE",
         "NODES",
         "REVISION",
@@ -149,6 +165,7 @@ fn draw_list(entries: &[SetCopies<'_>]) -> ReportText {
         "STATE",
         "LOCATIONS",
     ]);
+    let mut clusters = BTreeMap::new();
     for SetCopies {
         set,
         places,
@@ -164,8 +181,12 @@ fn draw_list(entries: &[SetCopies<'_>]) -> ReportText {
             (Some(_), None) => (LineTone::ATTENTION, "unverified".to_owned()),
             (Some(_), Some(verification)) => (LineTone::Good, describe_state(set, verification)),
         };
+        let cluster = find_fingerprint(set);
+        let name = cluster.as_ref().map(ClusterFingerprint::name_cluster);
+        clusters.extend(name.clone().zip(cluster));
         table.row([
             manifest.set.clone(),
+            name.unwrap_or_default(),
             format_age(manifest.taken, Timestamp::now()),
             manifest.nodes.len().to_string(),
             of_snapshot(set, |s| s.summary.revision.to_string()),
@@ -175,7 +196,15 @@ fn draw_list(entries: &[SetCopies<'_>]) -> ReportText {
         ]);
         table.set_tone("STATE", tone);
     }
+    if clusters.len() < 2 {
+        table.remove_column("CLUSTER");
+        clusters.clear();
+    }
     report.table(&table);
+    for cluster in clusters.values() {
+        let text = format!("cluster {}", cluster.describe_cluster());
+        report.line(LineTone::Dim, &text);
+    }
 
     for manifest in entries.iter().map(|entry| &entry.set.manifest) {
         if manifest

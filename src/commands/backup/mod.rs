@@ -22,11 +22,10 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::cli::stderr_progress::StderrProgress;
-use crate::facts::backup_catalog;
+use crate::facts::{backup_catalog, cluster_identity};
 use crate::journal::{EventSink, RecordedRun, RunEnd};
 use crate::language::inventory::UnknownNamePolicy;
 use crate::step_engine::OperationError;
-use crate::step_engine::cluster_site::BackupLocations;
 use crate::step_engine::cluster_site::ClusterSite;
 use crate::step_engine::hint::{OperatorHint, suggest_command, suggest_options};
 use crate::tools::backup::store_copies;
@@ -80,6 +79,21 @@ fn hosts(site: &ClusterSite, operation: &OperationArgs) -> Result<Vec<String>, C
     Ok(chosen.hosts.iter().map(ToString::to_string).collect())
 }
 
+/// Returns a predicate that is false for the sets that are known not to be of the inventory's cluster.
+/// Without an inventory, it accepts all.
+fn match_cluster(
+    operation: &OperationArgs,
+    context: &CommandContext,
+) -> Result<impl Fn(&BackupSet) -> bool + use<>, CliFailure> {
+    let mut is_ours = None;
+    if !context.named_sources(&operation.hosts).is_empty() {
+        let site = operation.site(context)?.for_report();
+        let read = async { Ok(cluster_identity::sets_of_this_cluster(&site).await?) };
+        is_ours = Some(block_on(context, read)?);
+    }
+    Ok(move |set: &BackupSet| is_ours.as_ref().is_none_or(|is_ours| is_ours(set)))
+}
+
 /// Creates the run record for the command `verb`, to which `arguments` were given.
 fn begin(
     verb: &str,
@@ -93,8 +107,10 @@ fn begin(
 
 /// Name of the file in the run record that holds the path of the backup set that the run created.
 pub(super) const TAKEN: &str = "set";
-/// Name of a marker file in the run record. It exists if all stores have the set and it can
-/// bring the cluster back, even if some hosts are missing.
+/// Name of the file in the run record that names the controller's key, if the set is encrypted for it.
+pub(super) const OWN_KEY: &str = "own-key";
+/// Name of a marker file in the run record. It exists if a job may pass: all stores have the set, and
+/// it can bring the cluster back, even if some hosts are missing.
 pub(super) const USABLE: &str = "set-is-usable";
 
 /// Copies the new set to the stores, records the end of the run, and returns the exit code. If the
@@ -102,10 +118,12 @@ pub(super) const USABLE: &str = "set-is-usable";
 async fn finish(
     context: &CommandContext,
     record: &RecordedRun,
-    places: &BackupLocations,
+    site: &ClusterSite,
     taken: &Result<BackupSet, OperationError>,
+    may_pass: bool,
     sentence: impl Fn(&BackupSet) -> String,
 ) -> Result<u8, CliFailure> {
+    let places = &site.places();
     let mut next: Vec<OperatorHint> = Vec::new();
     let (end, exit_code, message) = match taken {
         Ok(set) => {
@@ -157,7 +175,7 @@ async fn finish(
             if is_usable && !missing.is_empty() && set.manifest.snapshot.is_some() {
                 next.push("the etcd snapshot is whole, and can be restored; to leave a dead host out: --limit '!HOST'".into());
             }
-            if is_usable {
+            if is_usable && may_pass {
                 record
                     .write_file(USABLE, b"")
                     .map_err(run_record::unwritable)?;
@@ -183,9 +201,7 @@ async fn finish(
     let finished = context
         .hint_completer
         .build_end_event(end, exit_code, Some(message), &next);
-    record
-        .emit_synced(finished)
-        .map_err(run_record::unwritable)?;
+    run_record::finish(site, record, finished).await?;
     Ok(exit_code)
 }
 
@@ -237,6 +253,24 @@ fn fail_if_unlisted(listing_errors: Vec<OperationError>) -> Result<u8, CliFailur
     Err(CliFailure::from_failures(ExitKind::Failed, failures))
 }
 
+/// Takes the sets of unknown signers out of `damaged`, and warns of them. They may be another team's, so
+/// they fail no command that is about all sets.
+fn warn_of_other_signers(damaged: &mut Vec<(String, BackupError)>, context: &CommandContext) {
+    let is_foreign = |(_, why): &mut (_, _)| matches!(why, BackupError::OtherSigner { .. });
+    let mut foreign: Vec<_> = damaged.extract_if(.., is_foreign).collect();
+    if let Some((_, why)) = foreign.pop() {
+        let mut why = OperationError::from(why);
+        if !foreign.is_empty() {
+            why.message = format!("{} (and {} more)", why.message, foreign.len());
+        }
+        let why = why.complete_hints(&context.hint_completer);
+        StderrProgress.warn(None, format!("warning: {}", why.message));
+        for hint in &why.hints {
+            StderrProgress.inform(None, format!("hint: {hint}"));
+        }
+    }
+}
+
 /// Fails with the errors of the sets that can't be read, if there are any. Call it after the
 /// readable sets are printed.
 fn report_damaged(damaged: Vec<(String, BackupError)>) -> Result<u8, CliFailure> {
@@ -246,9 +280,9 @@ fn report_damaged(damaged: Vec<(String, BackupError)>) -> Result<u8, CliFailure>
 
     let failures = damaged.into_iter().map(|(name, error)| match error {
         // The set's author is unknown, which is not the same as damage.
-        BackupError::Refused { message, hints } => hints
-            .into_iter()
-            .fold(CliFailure::new(ExitKind::Failed, message), CliFailure::hint),
+        BackupError::Refused { .. } | BackupError::OtherSigner { .. } => {
+            OperationError::from(error).into()
+        }
         error => CliFailure::new(
             ExitKind::Failed,
             format!("the backup set {name} is damaged: {error}"),

@@ -91,6 +91,10 @@ pub(super) fn run(
             next: Vec::new(),
             commands: None,
         };
+        if let Some(record) = &record {
+            crate::step_engine::shared_history::share_end(&site, record, Some(&finished), record)
+                .await;
+        }
         report_end(finished, record, &meta, context)?;
         fail_if_unlisted(listing_errors)?;
         Ok(exit_code)

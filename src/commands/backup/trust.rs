@@ -3,7 +3,7 @@
 use super::set_not_found;
 use crate::backup::manifest::SetManifest;
 use crate::backup::store;
-use crate::backup::{BackupError, is_fingerprint};
+use crate::backup::{BackupError, SetSigner, is_fingerprint};
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -13,6 +13,7 @@ use crate::step_engine::OperationError;
 use crate::step_engine::hint::suggest_command;
 use clap::Args;
 use serde_json::json;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 const EXAMPLES: &str = "\
@@ -26,9 +27,12 @@ Anyone with write access to a store or a share could add a forged backup set,
 with any file for any node. Sets are therefore signed. A set is accepted only
 if this controller or a trusted controller has signed it.
 
-A backup key that kopsrun made names its controller, which is then trusted. With
-a passphrase or your own key, keep this controller's fingerprint beside it. You
-will need it on a new controller.";
+The inventory variable kopsrun_signers lists the trusted keys for all
+controllers. This command shows the entries for your identity files.
+
+Without that variable, controllers with the same identity file trust each other.
+With a passphrase, keep this controller's fingerprint beside it. You will need
+it on a new controller.";
 
 /// Show or change trusted signing keys for backup sets
 #[derive(Debug, Args)]
@@ -45,22 +49,28 @@ pub(super) struct TrustArgs {
 }
 
 pub(super) fn run(args: &TrustArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let signer = args.operation.backups(context).signer;
+    let places = args.operation.places(context)?;
+    let signer = &places.here.signer;
+    // A key file that can't be read must not look like one without keys.
+    args.operation.backup_keys(context)?;
     match args.whom.as_deref() {
         None => {}
+        Some(key) if is_fingerprint(key) && !signer.listed.is_empty() => {
+            let why = "the inventory says whose sets are trusted";
+            return Err(
+                CliFailure::new(ExitKind::Refused, why).hint("change its variable kopsrun_signers")
+            );
+        }
         Some(whom) if args.remove => {
             let was_trusted = signer.withdraw(whom).map_err(backup_failure)?;
-            if let Some((_, file)) = signer
-                .list_named_by_keys()
-                .iter()
-                .find(|(key, _)| key == whom)
-            {
+            let named = list_named_signers(signer);
+            if let Some((_, file)) = named.iter().find(|(key, _)| key == whom) {
                 let why = format!(
                     "{whom} is still trusted, because the backup key {} names it",
                     file.display()
                 );
                 return Err(CliFailure::new(ExitKind::Failed, why)
-                    .hint("delete the comment with this fingerprint from that file"));
+                    .hint("list the trusted keys in the inventory variable kopsrun_signers, without this one"));
             }
             if !was_trusted {
                 let wrong = format!("{whom} is not in the list of trusted keys and sets");
@@ -75,7 +85,6 @@ pub(super) fn run(args: &TrustArgs, context: &CommandContext) -> Result<u8, CliF
                 .hint(suggest_command("a fingerprint has 43 characters after `SHA256:`; show it on the old controller", "kopsrun backup trust")));
         }
         Some(set) => {
-            let places = args.operation.places(context)?;
             let here = store::DirectoryStore::new(places.here.path.clone());
             let here: Arc<dyn store::BackupStore> = Arc::new(here);
             let here = places.here.path.is_dir().then_some(&here);
@@ -124,24 +133,57 @@ pub(super) fn run(args: &TrustArgs, context: &CommandContext) -> Result<u8, CliF
         }
     }
 
+    show_keys(signer, context)?;
+    Ok(0)
+}
+
+/// Returns the fingerprint of each key that an identity file has or names, with that file.
+fn list_named_signers(signer: &SetSigner) -> Vec<(String, PathBuf)> {
+    let mut named = Vec::new();
+    for file in signer.list_identity_files() {
+        let derived = file.list_public_keys().into_iter().map(|(_, key)| key);
+        let keys = file.list_named_signers().map(str::to_owned).chain(derived);
+        named.extend(keys.map(|key| (key, file.path.clone())));
+    }
+    named.dedup();
+    named
+}
+
+fn show_keys(signer: &SetSigner, context: &CommandContext) -> Result<(), CliFailure> {
     let own = signer.fingerprint().map_err(backup_failure)?;
     let mut trusted = signer.list_trusted().map_err(backup_failure)?;
-    let named = signer
-        .list_named_by_keys()
-        .into_iter()
-        .filter(|(key, _)| *key != own);
-    trusted.extend(named.map(|(key, file)| format!("{key}  named by {}", file.display())));
+    if signer.listed.is_empty() {
+        let named = list_named_signers(signer).into_iter();
+        trusted.extend(named.map(|(key, file)| format!("{key}  named by {}", file.display())));
+        trusted.retain(|line| !line.starts_with(&own));
+    } else {
+        trusted.retain(|line| !is_fingerprint(line));
+        trusted.extend(signer.listed.iter().map(|key| match key.until {
+            Some(day) => format!("{}  in kopsrun_signers, until {day}", key.fingerprint),
+            None => format!("{}  in kopsrun_signers", key.fingerprint),
+        }));
+    }
 
-    match context.format {
-        OutputFormat::Json => context.print_json(&json!({ "key": own, "trusted": trusted }))?,
-        OutputFormat::Text => {
-            context.print(&format!("{own}  this controller\n"))?;
-            for line in trusted {
-                context.print(&format!("{line}\n"))?;
-            }
+    let mut lines = vec![format!("{own}  this controller")];
+    lines.extend(trusted.iter().cloned());
+    let mut identities = Vec::new();
+    for file in signer.list_identity_files() {
+        for (recipient, key) in file.list_public_keys() {
+            let recipient = recipient.to_string();
+            lines.push(format!(
+                "\nto list {} in the inventory:\n  kopsrun_recipients: [{recipient}]\n  kopsrun_signers: [\"{key}\"]",
+                file.path.display()
+            ));
+            identities.push(json!({ "file": file.path, "recipient": recipient, "signer": key }));
         }
     }
-    Ok(0)
+
+    match context.format {
+        OutputFormat::Json => {
+            context.print_json(&json!({ "key": own, "trusted": trusted, "identities": identities }))
+        }
+        OutputFormat::Text => context.print(&format!("{}\n", lines.join("\n"))),
+    }
 }
 
 fn backup_failure(error: BackupError) -> CliFailure {

@@ -13,7 +13,7 @@ use crate::step_engine::hint::suggest_command;
 use crate::tools::backup::backup_locations::{self, CopyVerdict};
 use std::collections::BTreeSet;
 
-/// Checks the sets with these names, or all sets if there is no name.
+/// Checks the sets with these names, or all of the cluster if there is no name.
 pub(super) fn run(
     sets: &[String],
     operation: &OperationArgs,
@@ -24,7 +24,12 @@ pub(super) fn run(
     let sets = operation.resolve_sets(sets, context)?;
     let wanted = |name: &str| sets.is_empty() || sets.iter().any(|set| set == name);
 
-    let (lines, damaged, listing_errors) = block_on(context, async {
+    let is_ours = sets
+        .is_empty()
+        .then(|| super::match_cluster(operation, context));
+    let is_ours = is_ours.transpose()?;
+
+    let (lines, mut damaged, listing_errors) = block_on(context, async {
         let depth = match sets.as_slice() {
             [name] => ListingDepth::Named(name),
             _ => ListingDepth::All,
@@ -32,6 +37,7 @@ pub(super) fn run(
         let (listings, mut listing_errors) = backup_catalog::list_locations(&places, depth).await?;
         let copies = listings.iter().flat_map(|listing| &listing.found.sets);
         let names: BTreeSet<_> = copies
+            .filter(|set| is_ours.as_ref().is_none_or(|is_ours| is_ours(set)))
             .map(|set| (set.manifest.taken, &set.manifest.set))
             .collect();
 
@@ -62,6 +68,9 @@ pub(super) fn run(
 
     show(&lines, context)?;
     let bad = lines.iter().any(|line| !line.verdict.wrong.is_empty());
+    if sets.is_empty() {
+        super::warn_of_other_signers(&mut damaged, context);
+    }
     report_damaged(damaged)?;
     fail_if_unlisted(listing_errors)?;
     Ok(if bad { ExitKind::Failed.code() } else { 0 })

@@ -97,6 +97,10 @@ pub(crate) fn cordon(
             }
             context.print(&format!("{node} is {state}\n"))?;
         }
+        if !args.plan {
+            let verb = if on { "node cordon" } else { "node uncordon" };
+            run_record::record_change(verb, &args.operation, &site, context).await?;
+        }
         Ok(0)
     })
 }
@@ -119,6 +123,7 @@ pub(super) fn label(args: &LabelArgs, context: &CommandContext) -> Result<u8, Cl
 
         kube.label(node, &labels).await.map_err(kube_failure)?;
         context.print(&format!("{node} is labelled\n"))?;
+        run_record::record_change("node label", &args.operation, &site, context).await?;
         Ok(0)
     })
 }
@@ -151,6 +156,7 @@ pub(super) fn taint(args: &TaintArgs, context: &CommandContext) -> Result<u8, Cl
             texts => texts.join(", "),
         };
         context.print(&format!("{} has {now}\n", node::name(node)))?;
+        run_record::record_change("node taint", &args.operation, &site, context).await?;
         Ok(0)
     })
 }

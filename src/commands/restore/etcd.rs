@@ -8,7 +8,7 @@ use crate::cli::plan_args::PlanArgs;
 use crate::cli::run_record;
 use crate::cli::skip_check::{SafetyCheck, SkippedChecks, offer_checks};
 use crate::cli::stderr_progress;
-use crate::journal::{EventSink, LockHolder, RunEnd, RunEvent};
+use crate::journal::{LockHolder, RunEnd, RunEvent};
 use crate::operations::restore_etcd::{self, OldData, RestoreEtcdOptions, RestoreOverrides};
 use crate::tools::backup::backup_locations;
 use clap::Args;
@@ -153,14 +153,14 @@ fn commit(args: &RestoreEtcdArgs, context: &CommandContext) -> Result<u8, CliFai
             Ok(()) => (RunEnd::Done, 0, format!("removed {}", lines.join("; "))),
             Err(why) => (RunEnd::Failed, ExitKind::Failed.code(), why.message.clone()),
         };
-        run.emit_synced(RunEvent::RunFinished {
+        let finished = RunEvent::RunFinished {
             end,
             exit_code,
             message: Some(message),
             next: Vec::new(),
             commands: None,
-        })
-        .map_err(run_record::unwritable)?;
+        };
+        run_record::finish(&site, &run, finished).await?;
         Ok(exit_code)
     })
 }

@@ -12,7 +12,7 @@ use crate::cli::run_record;
 use crate::cli::skip_check::{SafetyCheck, SkippedChecks, offer_checks};
 use crate::cli::slow_hosts;
 use crate::cli::stderr_progress::StderrProgress;
-use crate::journal::{EventSink, LockHolder, RunEnd};
+use crate::journal::{LockHolder, RunEnd};
 use crate::step_engine::wording::count_of;
 use crate::tools::backup::backup_locations;
 use crate::tools::backup_certs::{self, RestoreCertsOptions, RestoreFailure};
@@ -143,9 +143,7 @@ fn certs(args: &RestoreCertsArgs, context: &CommandContext) -> Result<u8, CliFai
         let finished = context
             .hint_completer
             .build_end_event(end, exit_code, Some(message), &next);
-        record
-            .emit_synced(finished)
-            .map_err(run_record::unwritable)?;
+        run_record::finish(&site, &record, finished).await?;
         Ok(exit_code)
     })
 }

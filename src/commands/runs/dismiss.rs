@@ -1,17 +1,22 @@
 //! `kopsrun runs dismiss`: ends a run that nobody will resume.
 
+use super::history;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
-use crate::cli::shared_args::{OutputFormat, RecordArgs};
-use crate::cli::{prompt, run_record};
-use crate::journal::{self, EventSink, RecordedRun, RunEnd, RunEvent};
-use crate::step_engine::hint::suggest_command;
+use crate::cli::operation_args::OperationArgs;
+use crate::cli::shared_args::OutputFormat;
+use crate::cli::stderr_progress::StderrProgress;
+use crate::cli::{block_on, prompt, run_record};
+use crate::journal::{self, EventSink, RecordedRun, RunEnd, RunEvent, RunSummary};
+use crate::step_engine::cluster_site::ClusterSite;
+use crate::step_engine::hint::{OperatorHint, suggest_command};
 use crate::step_engine::list_shared_intents;
+use crate::step_engine::shared_history::{self, RunEntry};
 use clap::Args;
 
 /// Dismiss an unfinished run that you will not resume
 ///
-/// The run is no longer listed as unfinished. Its record is kept. Nothing is changed or rolled back in the cluster.
+/// The run is no longer listed as unfinished, on any controller. Its record is kept. Nothing is changed or rolled back in the cluster.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  kopsrun runs dismiss 4f2a")]
 pub(super) struct DismissRunArgs {
@@ -22,36 +27,28 @@ pub(super) struct DismissRunArgs {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    records: RecordArgs,
+    operation: OperationArgs,
 }
 
 pub(super) fn run(args: &DismissRunArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let root = run_record::root(&args.records, context);
-    let id = journal::find_outermost(&root, journal::find(&root, &args.id)?);
+    let root = run_record::root(&args.operation.records, context);
+    let id = match journal::find(&root, &args.id) {
+        Ok(id) => journal::find_outermost(&root, id),
+        Err(why) => {
+            let (site, entry) = history::find_remote_run(&args.id, why, &args.operation, context)?;
+            return dismiss_remote(args, &site, entry, context);
+        }
+    };
     let (meta, records) = journal::open(&root, &id)?;
     let id = &meta.id;
-    if let Some(run) = journal::summary(&root, id).filter(|run| !run.is_unfinished()) {
-        let why = format!(
-            "the run {id} can't be dismissed: its state is '{}'",
-            run.state.name()
-        );
-        return Err(CliFailure::new(ExitKind::Refused, why));
-    }
+    journal::summary(&root, id).map_or(Ok(()), |run| require_unfinished(&run))?;
 
     let events = || records.iter().map(|record| &record.event);
     let has_steps = events().any(|event| matches!(event, RunEvent::StepStarted { .. }));
     let has_plan = events().any(|event| matches!(event, RunEvent::Plan { .. }));
-    if has_steps && !args.yes {
-        let risk = format!("run {id} has started its steps, and their changes are not rolled back");
-        if !(context.interactive && prompt::confirm(&format!("The {risk}. Dismiss it?"))) {
-            return Err(CliFailure::new(ExitKind::Refused, format!("the {risk}"))
-                .hint(suggest_command("finish it", "kopsrun resume").value(&id))
-                .hint(
-                    suggest_command("or dismiss it anyway", "kopsrun runs dismiss")
-                        .value(&id)
-                        .words("--yes"),
-                ));
-        }
+    if has_steps {
+        let finish = suggest_command("finish it", "kopsrun resume").value(&id);
+        confirm_dismissal(args, id, finish, context)?;
     }
 
     // `Refused` promises that nothing was changed.
@@ -76,6 +73,9 @@ pub(super) fn run(args: &DismissRunArgs, context: &CommandContext) -> Result<u8,
             commands: None,
         })
         .map_err(run_record::unwritable)?;
+        if has_steps && run.meta().parent.is_none() {
+            share_dismissal(args, &run, context);
+        }
     }
 
     match context.format {
@@ -90,6 +90,89 @@ pub(super) fn run(args: &DismissRunArgs, context: &CommandContext) -> Result<u8,
         }
         OutputFormat::Json => {
             context.print_json(&serde_json::json!({ "dismissed": id, "intents": keys }))?;
+        }
+    }
+    Ok(0)
+}
+
+fn require_unfinished(run: &RunSummary) -> Result<(), CliFailure> {
+    if run.is_unfinished() {
+        return Ok(());
+    }
+    let why = format!(
+        "the run {} can't be dismissed: its state is '{}'",
+        run.meta.id,
+        run.state.name()
+    );
+    Err(CliFailure::new(ExitKind::Refused, why))
+}
+
+fn confirm_dismissal(
+    args: &DismissRunArgs,
+    id: &str,
+    finish: OperatorHint,
+    context: &CommandContext,
+) -> Result<(), CliFailure> {
+    let risk = format!("run {id} has started its steps, and their changes are not rolled back");
+    if args.yes || context.interactive && prompt::confirm(&format!("The {risk}. Dismiss it?")) {
+        return Ok(());
+    }
+    let dismiss = suggest_command("or dismiss it anyway", "kopsrun runs dismiss");
+    Err(CliFailure::new(ExitKind::Refused, format!("the {risk}"))
+        .hint(finish)
+        .hint(dismiss.value(id).words("--yes")))
+}
+
+/// Tells the other controllers, through the stores of the run's own inventory.
+fn share_dismissal(args: &DismissRunArgs, run: &RecordedRun, context: &CommandContext) {
+    let mut operation = args.operation.clone();
+    if !run.meta().inventory.is_empty() {
+        operation.hosts.inventory.clone_from(&run.meta().inventory);
+    }
+    match operation.site(context) {
+        Ok(site) => run_record::share_finished(&site, run, context),
+        Err(why) => run_record::warn_of_unshared(&why),
+    }
+}
+
+/// Adds an end to the entry of another controller's run.
+fn dismiss_remote(
+    args: &DismissRunArgs,
+    site: &ClusterSite,
+    mut entry: RunEntry,
+    context: &CommandContext,
+) -> Result<u8, CliFailure> {
+    let id = &entry.meta.id.clone();
+    require_unfinished(&entry.to_summary())?;
+    // This controller's signature would make all of the entry trusted.
+    if entry.is_untrusted {
+        let why = format!("the run {id} can't be dismissed: no trusted key has signed its entry");
+        return Err(CliFailure::new(ExitKind::Refused, why));
+    }
+    let finish = "to finish it, run the same command".into();
+    confirm_dismissal(args, id, finish, context)?;
+
+    let own = run_record::describe_run("runs dismiss", &[], &[], context);
+    entry
+        .continued_by
+        .push(format!("{}@{}", own.user, own.host));
+    entry.end = Some(RunEnd::Failed);
+    entry.last = own
+        .started
+        .max(entry.last + jiff::SignedDuration::from_secs(1));
+    entry.events += 1;
+    block_on(context, async {
+        shared_history::send_entry(site, &entry, &StderrProgress).await;
+        Ok(())
+    })?;
+
+    match context.format {
+        OutputFormat::Text => context.print(&format!(
+            "dismissed the run {id}: kopsrun {}\n",
+            entry.meta.line()
+        ))?,
+        OutputFormat::Json => {
+            context.print_json(&serde_json::json!({ "dismissed": id, "intents": [] }))?;
         }
     }
     Ok(0)

@@ -2,29 +2,37 @@
 
 mod diff;
 mod dismiss;
+mod history;
 mod prune;
 #[cfg(feature = "daemons")]
 mod report;
 
+pub(super) use history::show_unfinished_elsewhere;
+
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::live_output;
+use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
-use crate::cli::shared_args::{OutputFormat, RecordArgs};
-use crate::journal::{self, RunEnd, RunState, RunSummary};
+use crate::cli::shared_args::OutputFormat;
+use crate::cli::values::parse_time;
+use crate::journal::{self, RunEnd, RunState};
 use crate::output::color::LineTone;
 use crate::output::operation::{OperationRenderer, OperationStyle};
 use crate::output::report::{ReportText, format_age};
 use crate::output::table::TextTable;
 use crate::output::text::TextRenderer;
 use clap::{Args, Subcommand};
+use history::RunListing;
 use jiff::Timestamp;
 use std::io;
+use std::time::Duration;
 
 const EXAMPLES: &str = "\
 Examples:
-  kopsrun runs                 # list all runs, the newest last
+  kopsrun runs                 # list this controller's runs, the newest last
   kopsrun runs -v              # also show who started each run
+  kopsrun runs --since 30d -i inventory.yml  # who changed what, on any controller
   kopsrun runs show last       # show the output of the last run
   kopsrun runs show 4f2a -v    # include the results of all tasks
   kopsrun runs report last --output-file upgrade.html
@@ -32,11 +40,16 @@ Examples:
   kopsrun runs prune --keep-within 30d";
 
 /// List, show and compare past runs
+///
+/// With -i, only the runs on that cluster are listed, and also the changes that other controllers have recorded in its stores.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
 pub(crate) struct RunsArgs {
+    /// List only the runs that changed something within this time, on any controller
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    since: Option<Duration>,
     #[command(flatten)]
-    records: RecordArgs,
+    operation: OperationArgs,
     #[command(subcommand)]
     verb: Option<RunsCommand>,
 }
@@ -50,7 +63,7 @@ enum RunsCommand {
         #[arg(value_name = "RUN")]
         id: String,
         #[command(flatten)]
-        records: RecordArgs,
+        operation: OperationArgs,
     },
     #[cfg(feature = "daemons")]
     Report(report::ReportArgs),
@@ -61,8 +74,8 @@ enum RunsCommand {
 
 pub(super) fn run(args: &RunsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     match &args.verb {
-        None => list(&args.records, context),
-        Some(RunsCommand::Show { id, records }) => show(id, records, context),
+        None => list(args, context),
+        Some(RunsCommand::Show { id, operation }) => show(id, operation, context),
         #[cfg(feature = "daemons")]
         Some(RunsCommand::Report(args)) => report::run(args, context),
         Some(RunsCommand::Diff(args)) => diff::run(args, context),
@@ -71,49 +84,57 @@ pub(super) fn run(args: &RunsArgs, context: &CommandContext) -> Result<u8, CliFa
     }
 }
 
-fn list(records: &RecordArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let runs = journal::list(&run_record::root(records, context))?;
+fn list(args: &RunsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let listing = RunListing::read(&args.operation, args.since, context)?;
+    let runs = &listing.runs;
     if context.format == OutputFormat::Json {
         let rows: Vec<_> = runs
             .iter()
             .map(|run| {
+                let entry = listing.find_entry(run);
                 serde_json::json!({
                     "id": run.meta.id, "command": run.meta.command, "arguments": run.meta.arguments,
                     "user": run.meta.user, "host": run.meta.host, "started": run.meta.started, "last": run.last,
-                    "state": state(run),
+                    "state": listing.describe_state(run), "plan": entry.map(|entry| &entry.plan),
+                    "trusted": entry.is_none_or(|entry| !entry.is_untrusted),
                 })
             })
             .collect();
         context.print_json(&rows.into())?;
-        return Ok(0);
+        return listing.fail_if_incomplete();
     }
 
     // The start time needs no column, because the id contains it.
     let mut table = TextTable::new(["RUN", "AGE", "TOOK", "BY", "STATE", "COMMAND"]);
-    for run in &runs {
+    for run in runs {
         let took = run.last.duration_since(run.meta.started).as_secs_f64();
         table.row([
             run.meta.id.clone(),
             format_age(run.meta.started, Timestamp::now()),
             format!("{took:.1} s"),
             format!("{}@{}", run.meta.user, run.meta.host),
-            state(run).to_owned(),
+            listing.describe_state(run),
             run.meta.line(),
         ]);
         table.set_tone("STATE", state_tone(run.state));
     }
-    if context.verbosity == 0 {
+    if context.verbosity == 0 && !listing.is_shared {
         table.remove_column("BY");
     }
 
     let mut report = ReportText::default();
-    if runs.is_empty() {
-        report.line(LineTone::Plain, "no runs yet");
-    } else {
+    if !runs.is_empty() {
         report.table(&table);
+    } else if args.since.is_some() {
+        report.line(LineTone::Plain, "no changes in that time");
+    } else {
+        report.line(LineTone::Plain, "no runs yet");
+    }
+    if let Some(gap) = listing.gap {
+        report.line(LineTone::ATTENTION, gap);
     }
     context.print_report(&report)?;
-    Ok(0)
+    listing.fail_if_incomplete()
 }
 
 fn state_tone(state: RunState) -> LineTone {
@@ -125,15 +146,14 @@ fn state_tone(state: RunState) -> LineTone {
     }
 }
 
-fn state(run: &RunSummary) -> &'static str {
-    match run.state {
-        RunState::Killed if run.meta.parent.is_none() => "killed: resume it",
-        state => state.name(),
-    }
-}
-
-fn show(id: &str, records: &RecordArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let (meta, events) = journal::open(&run_record::root(records, context), id)?;
+fn show(id: &str, operation: &OperationArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let (meta, events) = match journal::open(&run_record::root(&operation.records, context), id) {
+        Ok(record) => record,
+        Err(why) => {
+            let (_, entry) = history::find_remote_run(id, why, operation, context)?;
+            return history::show_entry(&entry, context);
+        }
+    };
     if context.format == OutputFormat::Json {
         for event in &events {
             let line = serde_json::to_string(event).map_err(CliFailure::internal)?;

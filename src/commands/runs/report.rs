@@ -1,21 +1,33 @@
-//! `kopsrun runs report`: writes a run as one file, for tickets and archives.
+//! `kopsrun runs report`: writes a run or a month as one file, for tickets and archives.
 
+use super::history::RunListing;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
-use crate::cli::shared_args::RecordArgs;
 use crate::journal;
-use crate::server::{WrittenReport, report};
+use crate::server::{MonthOfRuns, WrittenReport, report, report_month};
+use crate::step_engine::shared_history::HistoryPart;
 use clap::Args;
 use host::files::{self, FileAttributes};
+use jiff::Timestamp;
+use jiff::civil::Date;
+use jiff::tz::TimeZone;
 use std::path::PathBuf;
 
-/// Write a report of a run: plan, tasks and result
+const EXAMPLES: &str = "\
+Examples:
+  kopsrun runs report last --output-file upgrade.html
+  kopsrun runs report 2027-01 -i inventory.yml --output-file january.html";
+
+/// Write a report of a run, or of a month
+///
+/// A run's report has its plan, tasks and result. A month's has the changes, backups and drills of all controllers.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  kopsrun runs report last --output-file upgrade.html")]
+#[command(after_help = EXAMPLES)]
 pub(super) struct ReportArgs {
-    /// Run id, the last characters of it, or `last`
-    #[arg(value_name = "RUN")]
+    /// Run id, the last characters of it, `last`, or a month such as 2027-01
+    #[arg(value_name = "RUN|MONTH")]
     id: String,
     /// Write to this file: HTML, or Markdown if the name ends in .md
     ///
@@ -23,11 +35,15 @@ pub(super) struct ReportArgs {
     #[arg(long, value_name = "FILE")]
     output_file: Option<PathBuf>,
     #[command(flatten)]
-    records: RecordArgs,
+    operation: OperationArgs,
 }
 
-pub(super) fn run(args: &ReportArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let root = run_record::root(&args.records, context);
+fn report_run(
+    args: &ReportArgs,
+    form: WrittenReport,
+    context: &CommandContext,
+) -> Result<(String, String), CliFailure> {
+    let root = run_record::root(&args.operation.records, context);
     let id = journal::find(&root, &args.id)?;
     let (_, records) = journal::open(&root, &id)?;
     let summary = journal::summary(&root, &id).ok_or_else(|| {
@@ -36,13 +52,56 @@ pub(super) fn run(args: &ReportArgs, context: &CommandContext) -> Result<u8, Cli
             format!("the record of {id} can't be read"),
         )
     })?;
+    let text = report(&summary, &records, form).map_err(describe_failure)?;
+    Ok((id, text))
+}
 
+/// Fails if a store can't be read, because an auditor must get no report with gaps.
+fn report_whole_month(
+    args: &ReportArgs,
+    first: Date,
+    form: WrittenReport,
+    context: &CommandContext,
+) -> Result<String, CliFailure> {
+    let midnight = |day: Date| day.to_zoned(TimeZone::UTC).map(|time| time.timestamp());
+    let period =
+        || Ok::<_, jiff::Error>(midnight(first)?..midnight(first.last_of_month().tomorrow()?)?);
+    let period = period().map_err(|why| CliFailure::new(ExitKind::Usage, why.to_string()))?;
+    let parts = [HistoryPart::Changes, HistoryPart::Backups];
+
+    // A later run may have finished the work of one that stopped in this month.
+    let since = period.start..Timestamp::MAX;
+    let listing = RunListing::read_history(&args.operation, &parts, &since, context)?;
+    listing.fail_if_incomplete()?;
+
+    let entries = listing.history.entries.iter();
+    let entries = entries.filter(|entry| period.contains(&entry.meta.started));
+    let runs = entries.map(|entry| (entry, listing.describe_state(&entry.to_summary())));
+    let month = MonthOfRuns {
+        month: &args.id,
+        servers: listing.servers.clone(),
+        gap: listing.gap,
+        runs: runs.collect(),
+    };
+    report_month(&month, form).map_err(describe_failure)
+}
+
+fn describe_failure(error: impl std::fmt::Display) -> CliFailure {
+    CliFailure::new(ExitKind::Broken, format!("{error:#}"))
+}
+
+pub(super) fn run(args: &ReportArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let form = match &args.output_file {
         Some(file) if file.extension().is_none_or(|end| end != "md") => WrittenReport::Html,
         _ => WrittenReport::Markdown,
     };
-    let text = report(&summary, &records, form)
-        .map_err(|error| CliFailure::new(ExitKind::Broken, format!("{error:#}")))?;
+    let (id, text) = match format!("{}-01", args.id).parse() {
+        Ok(first) if args.id.len() == "2027-01".len() => {
+            let text = report_whole_month(args, first, form, context)?;
+            (args.id.clone(), text)
+        }
+        _ => report_run(args, form, context)?,
+    };
 
     let Some(file) = &args.output_file else {
         context.print(&text)?;

@@ -18,10 +18,10 @@ fn a_full_controller_is_pruned() {
             $K backup copy --plain {old} {new}; cp -r store/{old} .
             {fill}
             $K backup prune --keep last=1,verified=0
-            [ $(ls .local/state/kopsrun/backups) = {new} ]; [ $(ls store) = {new} ]
+            [ $(ls .local/state/kopsrun/backups) = {new} ]; [ $(ls store | grep -v ^runs-) = {new} ]
             mv {old} store; {fill}
             $K backup prune --keep last=1,verified=0
-            [ $(ls store) = {new} ]"
+            [ $(ls store | grep -v ^runs-) = {new} ]"
         );
         let text = here.run_with_mounts(&script, &[]);
         let removal = format!("removed {old} from");

@@ -298,11 +298,8 @@ fn a_copy_comes_back_on_another_controller(here: &BackupController, server: &Buc
     let there = BackupController::new(server);
     there.says(&["list"], 0, &["no backup sets yet"]);
     // Whoever can write to a store could have put it there.
-    let refused = [
-        "it was signed by another controller",
-        "kopsrun backup trust KEY",
-    ];
-    there.says(&["list", "--store", store], 2, &refused);
+    let refused = ["signed by another controller", "kopsrun backup trust KEY"];
+    there.says(&["list", "--store", store], 0, &refused);
     there.says(
         &["fetch", SET, "--output-dir", "out", "--store", store],
         5,

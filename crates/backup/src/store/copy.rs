@@ -8,7 +8,7 @@ use crate::compress::StreamDigest;
 use crate::error::BackupError;
 use crate::manifest::SetManifest;
 use crate::progress::ProgressMeter;
-use crate::sign::{self, SetSigner};
+use crate::sign::{self, SetSigner, SignedKind};
 use crate::{encryption, verification};
 use futures::{StreamExt, TryStreamExt, stream};
 use kopsrun_journal::EventSink;
@@ -131,7 +131,7 @@ async fn has_manifest(
     // The store's signature is that of the manifest which it once had.
     let signature = read_small_file(store, name, &sign::signature_file(MANIFEST)).await;
     if let Ok(signature) = signature
-        && sign::find_signer(text, &signature).is_some()
+        && sign::find_signer(SignedKind::SetFile, text, &signature).is_some()
     {
         return Ok(false);
     }
@@ -181,7 +181,7 @@ pub(super) async fn upload_signature(
     text: &[u8],
     signer: &SetSigner,
 ) -> Result<(), BackupError> {
-    let signature = signer.sign(text)?;
+    let signature = signer.sign(SignedKind::SetFile, text)?;
     put(
         store,
         set,

@@ -116,19 +116,38 @@ impl StoreRoot {
     /// Creates the empty file `part`, and the set's folder if needed. Returns the folder and the file.
     fn create_part(&self, set: &str, part: &str) -> io::Result<(fs::File, fs::File)> {
         self.require_root()?;
-        match rustix::fs::mkdir(self.path.entry(set), Mode::RWXU) {
-            Ok(()) | Err(rustix::io::Errno::EXIST) => {}
+        let is_new = match rustix::fs::mkdir(self.path.entry(set), Mode::RWXU) {
+            Ok(()) => true,
+            Err(rustix::io::Errno::EXIST) => false,
             Err(error) => return Err(error.into()),
-        }
+        };
 
         let folder = self.folder(set)?;
+        let group = self.read_group_rights()?;
+        if is_new && !group.is_empty() {
+            rustix::fs::fchmod(&folder, Mode::RWXU | Mode::SGID | group)?;
+        }
         if_there(remove_in(&folder, part))?;
         let file = open_in(
             &folder,
             part,
             OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL,
         )?;
+        if !group.is_empty() {
+            rustix::fs::fchmod(&file, Mode::RUSR | Mode::WUSR | (group - Mode::XGRP))?;
+        }
         Ok((folder, file))
+    }
+
+    /// Returns the rights of the directory's group if it has the setgid bit, which marks a directory
+    /// that several users share. Otherwise the group gets none.
+    fn read_group_rights(&self) -> io::Result<Mode> {
+        let mode = Mode::from_raw_mode(rustix::fs::stat(&self.path)?.st_mode);
+        Ok(if mode.contains(Mode::SGID) {
+            mode & Mode::RWXG
+        } else {
+            Mode::empty()
+        })
     }
 
     /// Adds the regular files in a set's folder to `into`.

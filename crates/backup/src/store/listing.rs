@@ -247,7 +247,7 @@ impl SetLocation<'_> {
     }
 }
 
-async fn collect_at_once<T, F: Future<Output = io::Result<T>>>(
+pub(super) async fn collect_at_once<T, F: Future<Output = io::Result<T>>>(
     store: &dyn BackupStore,
     requests: impl Iterator<Item = F>,
 ) -> Result<Vec<T>, BackupError> {

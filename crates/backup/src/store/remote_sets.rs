@@ -127,6 +127,8 @@ pub async fn sync_verification(
     }
 
     let result = match set.read_verification() {
+        // A result that nobody else trusts must not replace one that all do.
+        Some(_) if signer.is_unlisted() && is_stored(verification::FILE) => Ok(()),
         Some(verification) => {
             upload_signature(
                 store,

@@ -19,14 +19,19 @@ pub struct UncopiedSet {
     _lock: File,
 }
 
+/// Returns the name of the folder for the controller's notes about a store.
+pub(super) fn name_store(here: &SetDirectory, store: &str) -> String {
+    let both = Sha256::new()
+        .chain_update(here.path.as_os_str().as_encoded_bytes())
+        .chain_update([0])
+        .chain_update(store);
+    hex::encode(&both.finalize()[..16])
+}
+
 impl UncopiedSets {
     pub fn new(here: &SetDirectory, store: &str) -> Self {
-        let both = Sha256::new()
-            .chain_update(here.path.as_os_str().as_encoded_bytes())
-            .chain_update([0])
-            .chain_update(store);
-        let folder = hex::encode(&both.finalize()[..16]);
-        Self(here.private().join(".uncopied").entry(folder))
+        let notes = here.private().join(".uncopied");
+        Self(notes.entry(name_store(here, store)))
     }
 
     /// Notes that the store lacks the set.

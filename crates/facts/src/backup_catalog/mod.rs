@@ -36,7 +36,7 @@ pub struct SetCatalog {
     /// not trusted.
     pub damaged: Vec<String>,
     /// True if at least one store was listed.
-    pub(crate) has_stores: bool,
+    pub has_stores: bool,
     /// The failures of the stores that could not be listed. They are not recorded, because they may
     /// quote a login.
     #[serde(skip)]

@@ -113,7 +113,8 @@ fn suggest_sets(sets: &[&ListedSet], is_empty: bool) -> Vec<OperatorHint> {
     }
 
     let mut hints = Vec::new();
-    if best.len() > 1 {
+    let has_several = best.len() > 1;
+    if has_several {
         let text = format!("the sets are from {} different clusters", best.len());
         hints.push(OperatorHint::from(text));
     }
@@ -126,6 +127,11 @@ fn suggest_sets(sets: &[&ListedSet], is_empty: bool) -> Vec<OperatorHint> {
             },
             set.taken.strftime("%F %T UTC")
         );
+        let purpose = if has_several {
+            format!("cluster {}: {purpose}", set.cluster.describe_cluster())
+        } else {
+            purpose
+        };
         let command = if can_rebuild(set) {
             suggest_command(purpose, "kopsrun rebuild")
         } else {

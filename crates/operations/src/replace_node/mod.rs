@@ -173,6 +173,10 @@ impl Operation for ReplaceOptions {
         Some(self.with.iter().chain([&self.node]).cloned().collect())
     }
 
+    fn list_new_machines(&self, _: &RunContext) -> Vec<String> {
+        vec![self.target_host().to_owned()]
+    }
+
     fn command(&self) -> &'static str {
         COMMAND
     }

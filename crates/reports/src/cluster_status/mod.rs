@@ -60,6 +60,8 @@ pub struct ClusterOverview {
     pub jobs: Vec<JobOverview>,
     /// The runs of this controller that are running, or wait for `resume` after a kill or failure.
     pub runs: Vec<RunningOperation>,
+    /// The same for other controllers, from the shared history.
+    pub remote_runs: Vec<RunningOperation>,
     /// Faults, and parts of the cluster that can't be read. Each message stands alone. The JSON has
     /// them as the two lists `problems` and `advice`.
     #[serde(flatten, serialize_with = "serialize_findings")]

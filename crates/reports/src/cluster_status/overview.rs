@@ -66,6 +66,15 @@ pub(crate) fn build_overview(
     findings.extend(find_older_data(state)?);
     let catalog = state.newest_sets().attempt()?;
     let soon = |line: &&CertificateLine| line.is_relied_on() && line.state > CertificateState::Fine;
+    let (remote_runs, own_runs): (Vec<_>, Vec<_>) = runs?.iter().partition(|run| run.is_remote);
+    // The process of another controller is known to be alive while it holds the cluster lock.
+    let lock = etcd.as_ref().ok().and_then(|etcd| etcd.lock.as_ref());
+    let holder = lock.map(|holder| format!("{}@{}", holder.user, holder.host));
+    let describe_remote = |run: &OpenRun| RunningOperation {
+        waits: holder.is_none() || run.by != holder,
+        ..describe_run(run)
+    };
+
     let overview = ClusterOverview {
         has_no_cluster,
         is_unidentified: matches!(state.expected_cluster().attempt()?, Ok(None)),
@@ -79,7 +88,8 @@ pub(crate) fn build_overview(
         backup: backup?.unwrap_or_default(),
         unread_stores: catalog.map_or_else(|_| Vec::new(), SetCatalog::describe_unread_stores),
         jobs: jobs.to_vec(),
-        runs: runs?.iter().map(describe_run).collect(),
+        runs: own_runs.into_iter().map(describe_run).collect(),
+        remote_runs: remote_runs.into_iter().map(describe_remote).collect(),
         findings,
     };
     Ok((overview, listing))

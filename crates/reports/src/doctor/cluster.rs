@@ -141,6 +141,18 @@ impl ClusterCheckup<'_> {
             ));
         }
 
+        let has_stores = self
+            .state
+            .newest_sets()
+            .attempt()?
+            .map(|sets| sets.has_stores);
+        if overview.backup.is_some() && overview.unread_stores.is_empty() && has_stores == Ok(false)
+        {
+            let message = "all backup sets are on the controller, and would be lost with it";
+            let finding = FindingCheck::Backup.on_cluster(Warning, message);
+            findings.push(finding.advise("name a store in the inventory variable kopsrun_stores"));
+        }
+
         findings.extend(find_older_data(self.state)?);
         let severity = if overview.backup.is_some() {
             Warning
@@ -202,7 +214,19 @@ impl ClusterCheckup<'_> {
                 .on_cluster(Warning, message)
                 .advise(suggest_command("resume it", "kopsrun resume").value(&run.id))
         });
-        findings.collect()
+
+        let remote = self.overview.remote_runs.iter().filter(|run| run.waits);
+        let remote = remote.map(|run| {
+            let message = format!(
+                "{} started kopsrun {}, and it has not finished",
+                run.by, run.command
+            );
+            let dismiss = "to finish it, run the same command; or dismiss it";
+            FindingCheck::Runs
+                .on_cluster(Warning, message)
+                .advise(suggest_command(dismiss, "kopsrun runs dismiss").value(&run.id))
+        });
+        findings.chain(remote).collect()
     }
 }
 

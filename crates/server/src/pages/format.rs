@@ -7,6 +7,18 @@ use kopsrun_step_engine::wording::{count_of, format_duration};
 use minijinja::value::Serde;
 use minijinja::{Environment, Value};
 
+/// Returns `text` as one line that Markdown shows as it is.
+fn escape_markdown(text: &str) -> String {
+    let mut escaped = String::new();
+    for c in text.chars() {
+        if "\\`*_[]<>|&~#".contains(c) {
+            escaped.push('\\');
+        }
+        escaped.push(if c.is_control() { ' ' } else { c });
+    }
+    escaped
+}
+
 pub(super) fn filters(environment: &mut Environment<'static>) {
     environment.add_filter("ago", |time: &str| {
         time_element(time, " data-ago", |then| ago(then, Timestamp::now()))
@@ -23,6 +35,7 @@ pub(super) fn filters(environment: &mut Environment<'static>) {
     environment.add_filter("long", format_duration);
     environment.add_filter("count_of", |count: i64, noun: &str| count_of(count, noun));
     environment.add_filter("bytes", bytes);
+    environment.add_filter("markdown", escape_markdown);
     environment.add_filter("plain", shorten_command);
     environment.add_filter("tone_of_run", |state: &str| {
         Value::from(Serde(StatusTone::from_run_state(state)))

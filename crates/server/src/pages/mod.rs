@@ -10,6 +10,7 @@ mod forecast;
 mod format;
 mod healing;
 mod history;
+mod month;
 mod node;
 mod node_list;
 mod objects;
@@ -20,6 +21,7 @@ mod runs;
 mod timeline;
 mod topology;
 
+pub use month::{MonthOfRuns, report_month};
 pub use report::{WrittenReport, report};
 
 use super::http::auth::{self, Authenticator};
@@ -45,6 +47,8 @@ static TEMPLATES: LazyLock<Environment<'static>> = LazyLock::new(|| {
         "layout.html",
         "alone.html",
         "report.md",
+        "month.md",
+        "month.html",
         "parts.html",
         "drawings.html",
         "vendor/icons.svg",

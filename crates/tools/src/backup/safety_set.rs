@@ -6,6 +6,7 @@ use kopsrun_backup::{BackupSet, KeyDirectory, SetEncryption};
 use kopsrun_facts::backup_catalog::HistoryCheck;
 use kopsrun_journal::EventSink;
 use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::variables::KOPSRUN_RECIPIENTS;
 use kopsrun_step_engine::wording::count_of;
 use kopsrun_step_engine::{OperationError, RunContext};
 
@@ -84,13 +85,27 @@ async fn take_whole_set(cx: &RunContext, hosts: Vec<String>) -> Result<BackupSet
     Ok(set)
 }
 
-/// Chooses the key that the operation was given, or else the controller's own. Never prompts the
-/// operator.
+/// Chooses the inventory's keys, or the key that the operation was given, or else the controller's own.
+/// Never prompts the operator.
 pub fn choose_encryption(
     site: &ClusterSite,
     sink: &dyn EventSink,
 ) -> Result<SetEncryption, OperationError> {
     let keys = &site.backup_keys;
+    let own = keys.own.as_ref();
+    let own = own.ok_or_else(|| OperationError::new("there is no key to encrypt the backup set"));
+    if !site.recipients.is_empty() {
+        return Ok(match keys.encrypt_for(&site.recipients)? {
+            SetEncryption::Recipients(listed) => {
+                sink.warn(None, format!(
+                    "the controller has no key of {KOPSRUN_RECIPIENTS}: to verify this set, it also encrypts it for a key that only it has"
+                ));
+                SetEncryption::for_identities(own?.create_local_identity()?, listed)
+            }
+            readable => readable,
+        });
+    }
+
     if let Some(passphrase) = &keys.passphrase {
         return Ok(SetEncryption::Passphrase(passphrase.clone()));
     }
@@ -101,10 +116,7 @@ pub fn choose_encryption(
         ));
     }
 
-    let own = keys
-        .own
-        .as_ref()
-        .ok_or_else(|| OperationError::new("there is no key to encrypt the backup set"))?;
+    let own = own?;
     Ok(match own.read_choice()? {
         // The controller doesn't have those recipients' secret keys, so it adds itself as one more.
         Some(SetEncryption::Recipients(others)) => {

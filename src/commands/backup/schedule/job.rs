@@ -144,10 +144,11 @@ fn run_commands(
     let run = history
         .started
         .and_then(|then| own_run_since(then, context));
-    let is_usable = run.is_some_and(|(root, id)| root.join(id).join(USABLE).exists());
-    let taken = match taken {
-        Err((code, _)) if is_usable && code != ExitKind::Input.code() => Ok(()),
-        other => other,
+    let record = run.map(|(root, id)| root.join(id)).unwrap_or_default();
+    let taken = if record.join(USABLE).exists() {
+        Ok(())
+    } else {
+        taken
     };
     if set.manifest.lacks_essentials() {
         return taken;
@@ -160,7 +161,7 @@ fn run_commands(
         command(&[words.as_slice(), name].concat())?;
         history.verified = Some(Timestamp::now());
     }
-    job_key::check_key(job, context).map_err(|why| (ExitKind::Failed.code(), why))?;
+    job_key::check_key(job, &record, context).map_err(|why| (ExitKind::Failed.code(), why))?;
 
     // Each location keeps its own newest sets, and a full store gets room only by pruning.
     let pruned = job.prune.as_deref().map_or(Ok(()), command);

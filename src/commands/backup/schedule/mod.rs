@@ -4,6 +4,8 @@ mod install;
 mod job;
 mod job_key;
 
+pub(super) use job_key::name_key;
+
 use super::create::BackupJobArgs;
 use crate::backup::store::BackupStore;
 use crate::cli::context::CommandContext;
@@ -13,6 +15,7 @@ use crate::cli::shared_args::OutputFormat;
 use crate::cli::values::parse_interval;
 use crate::connection::ConnectionMethod;
 use crate::output::table::TextTable;
+use crate::step_engine::cluster_site::ClusterSite;
 use crate::step_engine::hint::{quote_value, suggest_command, suggest_options};
 use crate::tools::backup::schedule::JobDirectory;
 use crate::tools::backup::schedule::{
@@ -283,7 +286,7 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
     if let Some(file) = &job.metrics {
         crate::cli::output_file::keep_other_content(file, b"kopsrun_", context)?;
     }
-    job.key = job_key::settle_key(args, context)?;
+    job.key = job_key::settle_key(args, &site, context)?;
 
     let program = std::env::current_exe().map_err(CliFailure::internal)?;
     let writable = writable(args, &stores, context);
@@ -300,7 +303,7 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
     let units = schedule::units(&job, &program, &account, &writable);
 
     match args.print {
-        Some(PrintFormat::Kubernetes) => print_cronjob(args, &job, context)?,
+        Some(PrintFormat::Kubernetes) => print_cronjob(args, &job, &site, context)?,
         Some(PrintFormat::Cron) => context.print(&crontab(&job, &program))?,
         Some(PrintFormat::Systemd) => {
             let [service, timer, _] = &units;
@@ -329,14 +332,21 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
 fn print_cronjob(
     args: &AddScheduleArgs,
     job: &ScheduledJob,
+    site: &ClusterSite,
     context: &CommandContext,
 ) -> Result<(), CliFailure> {
     let mut files = implicit_files(context);
     // Without the backup key, the pod would create its own, on a volume in the cluster.
     files.extend(job.key.as_ref().and(context.backup_key().active_file()));
     // Without the signing key, the pod would create one that nobody trusts.
-    let signing = args.operation.backups(context).signer.key_file();
+    let signing = site.backups.signer.key_file();
     files.push(signing.map_err(crate::step_engine::OperationError::from)?);
+    // The drill opens the set with the controller's copy of one of the inventory's keys.
+    if job.drill.is_some() && !site.recipients.is_empty() {
+        files.extend(Some(context.backup_key().identity_file()).filter(|file| file.exists()));
+    }
+    files.sort();
+    files.dedup();
 
     let pod = PodOptions {
         image: args.image.as_deref().unwrap_or_default(),

@@ -16,6 +16,7 @@ pub use timing::CalendarTiming;
 pub use units::{JobAccount, SystemdUnit, UNITS, crontab, unit_names, units};
 
 use jiff::Timestamp;
+use kopsrun_facts::cluster_identity::resolve_links;
 use kopsrun_safe_types::foreign::JoinName;
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::DefaultInventories;
@@ -125,12 +126,6 @@ impl ScheduledJob {
             )),
         }
     }
-}
-
-/// Returns the paths without symbolic links. One that doesn't exist stays as it is.
-fn resolve_links(paths: &[PathBuf]) -> Vec<PathBuf> {
-    let resolve = |path: &PathBuf| path.canonicalize().unwrap_or_else(|_| path.clone());
-    paths.iter().map(resolve).collect()
 }
 
 /// The results of a job so far. Each timestamp is from the last run that reached that stage.
