@@ -88,6 +88,12 @@ fn assert_one_hook(lab: &TestLab, command: &str, wanted: &str) {
         for hook in ["--before-node", "--after-node"] {
             assert_eq!(plan.contains(hook), hook == wanted, "{plan}");
         }
+        for hosts in ["kube_nodes", "localhost"] {
+            let hook = lab.write("idle.yml", &format!("- hosts: {hosts}\n  roles: [note]"));
+            let line = format!("{command} --plan {wanted} {}", hook.display());
+            lab.kopsrun(&Vec::from_iter(line.split(' ')))
+                .says(5, &["would never run"]);
+        }
     });
 }
 

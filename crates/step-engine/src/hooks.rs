@@ -6,6 +6,7 @@ use crate::step::StepDefinition;
 use crate::variables::{KOPSRUN_AFTER_NODE, KOPSRUN_BEFORE_NODE};
 use crate::{OperationError, PlanPart, RunContext, groups, tagged_playbook};
 use kopsrun_journal::{EventSink, RecordedRun};
+use kopsrun_language::inventory::UnknownNamePolicy;
 use kopsrun_language::yaml;
 use kopsrun_runner::{GatheringPolicy, PlayListing, PlaybookRequest};
 use kopsrun_safe_types::foreign::{FileName, JoinName};
@@ -259,6 +260,23 @@ fn check_plays(site: &ClusterSite, request: &PlaybookRequest) -> Result<(), Oper
     let mut nodes = groups::control_planes_and_workers(site);
     nodes.extend(groups::etcd_hosts(site));
     for listing in listings {
+        for play in listing.plays.iter().filter(|play| play.hosts.is_empty()) {
+            let pattern = play.patterns.join(",");
+            if let Err(why) = site
+                .inventory
+                .select(&pattern, None, UnknownNamePolicy::Fault)
+            {
+                let text = format!(
+                    "{}: the play '{}' would never run: {}",
+                    listing.playbook.display(),
+                    play.name,
+                    why.message
+                );
+                let hints = why.hints.iter().cloned();
+                return Err(hints.fold(OperationError::new(text), OperationError::hint));
+            }
+        }
+
         let mut plays = listing.plays.iter();
         // A group without hosts may get some later.
         let is_idle = |play: &&PlayListing| {
