@@ -15,12 +15,24 @@ const GATES: [(&str, &str); 6] = [
     ),
 ];
 
+/// Flags that 3.5 no longer has.
+const GONE_IN_3_5: [&str; 4] = [
+    "debug",
+    "log-output",
+    "log-package-levels",
+    "experimental-backend-bbolt-freelist-type",
+];
+
+/// Values that a minor version refuses, although it keeps their flag. Each is the default before it.
+const REFUSED_VALUES: [(u32, &str, &str); 2] =
+    [(5, "logger", "capnslog"), (6, "v2-deprecation", "not-yet")];
+
 pub(super) fn is_removed(flag: &str, minor: u32) -> bool {
     let in_3_6 = matches!(flag, "enable-v2" | "experimental-enable-v2v3" | "proxy")
         || flag.starts_with("proxy-");
     let in_3_7 =
         flag.starts_with("experimental-") || matches!(flag, "discovery" | "discovery-proxy");
-    minor >= 6 && in_3_6 || minor >= 7 && in_3_7
+    minor >= 5 && GONE_IN_3_5.contains(&flag) || minor >= 6 && in_3_6 || minor >= 7 && in_3_7
 }
 
 /// Parses `--name=value` or `ETCD_NAME=value` into flag and value. Returns `None` for other text.
@@ -73,9 +85,10 @@ pub(super) fn translate(text: &str, minor: u32) -> Result<(String, Vec<String>),
     };
 
     for line in text.lines() {
-        // 3.6 keeps this flag but refuses this value, which is the default of 3.5.
-        if minor >= 6 && read_setting(line) == Some(("v2-deprecation".to_owned(), "not-yet")) {
-            changes.push("v2-deprecation=not-yet is removed".to_owned());
+        if let Some((flag, value)) = read_setting(line)
+            && (REFUSED_VALUES.iter()).any(|one| minor >= one.0 && flag == one.1 && value == one.2)
+        {
+            changes.push(format!("{flag}={value} is removed"));
             continue;
         }
         let Some((flag, value)) = read_setting(line)
@@ -94,6 +107,14 @@ pub(super) fn translate(text: &str, minor: u32) -> Result<(String, Vec<String>),
                 gates.push(value.to_owned());
             }
             gates_line = Some((lines.len(), line));
+        } else if flag == "log-output" {
+            lines.push(like(line, "log-outputs", value));
+            changes.push("log-output becomes log-outputs".to_owned());
+        } else if flag == "debug" && !is_off {
+            lines.push(like(line, "log-level", "debug"));
+            changes.push("debug becomes log-level=debug".to_owned());
+        } else if GONE_IN_3_5.contains(&flag.as_str()) {
+            changes.push(format!("{flag} is removed"));
         } else if let Some((_, gate)) = GATES.iter().find(|(name, _)| Some(*name) == successor) {
             gates.push(format!("{gate}={}", !is_off));
             gates_line = Some((lines.len(), line));
@@ -127,6 +148,15 @@ pub(super) fn image_of(manifest: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_log_flags_of_3_4_are_translated() {
+        let old = "  - --debug\n  - --log-output=stderr\n  - --log-package-levels=a=INFO\n  - --logger=capnslog\n  - --experimental-backend-bbolt-freelist-type=map\n";
+        let text = |minor| translate(old, minor).map(|(text, _)| text);
+        assert_eq!(text(4).as_deref(), Ok(old));
+        let new = "  - --log-level=debug\n  - --log-outputs=stderr\n";
+        assert_eq!(text(5).as_deref(), Ok(new));
+    }
 
     #[test]
     fn a_check_that_was_on_stays_on() {
