@@ -3,7 +3,7 @@
 use std::net::Ipv6Addr;
 
 /// Most hosts that one written name may stand for: a guard against `[1:999999999]`.
-const MAX_HOSTS: usize = 100_000;
+pub(super) const MAX_HOSTS: usize = 100_000;
 
 /// Each multiplies the hosts of the one before.
 const MAX_RANGES: usize = 16;

@@ -1,5 +1,6 @@
 //! Reads the sources of an inventory, each as what it is, into one graph.
 
+use super::address::MAX_HOSTS;
 use super::constructed::{self, ConstructedRules};
 use super::graph::{InventoryGraph, InventoryName, LOCALHOST};
 use super::plugin_source;
@@ -277,6 +278,10 @@ impl<'a> SourceReader<'a> {
                 ));
                 self.warnings.push(warning.at(place));
             }
+        }
+        if !known && self.graph.hosts.len() >= MAX_HOSTS {
+            let why = format!("the inventory has more than {MAX_HOSTS} hosts");
+            return Err(Diagnostic::new(why).at(place).hint("check its ranges"));
         }
         self.graph.add_host(name, group, place);
         if known {

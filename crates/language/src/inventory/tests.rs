@@ -267,6 +267,13 @@ fn wrong_inventories_are_explained() {
 }
 
 #[test]
+fn all_ranges_share_one_limit() {
+    let fault = loaded("h", "[a]\na[1:60000]\nb[1:60000]\n").err();
+    let message = fault.expect("refused").message;
+    assert!(message.contains("more than 100000 hosts"), "{message}");
+}
+
+#[test]
 fn unknown_names_are_faults_or_warnings() {
     let inventory = loaded("h", "[etcd]\nnode1\nnode2\n").expect("loads");
     let fault = inventory

@@ -17,11 +17,18 @@ use std::sync::Arc;
 /// Deepest nesting that is read, aliases followed. PyYAML gives up at a few hundred with Python's recursion limit.
 const MAX_DEPTH: u32 = 200;
 
+/// The most values that the aliases of one text may stand for. Whoever prints or walks them expands them.
+const MAX_ALIASED: usize = 2_000_000;
+/// A long scalar counts as one more value for each so many bytes.
+const BYTES_PER_VALUE: usize = 64;
+
 /// A node, and how deep what is below it goes (1: a scalar).
 #[derive(Clone)]
 struct ComposedNode {
     node: YamlNode,
     height: u32,
+    /// The number of its values, with all aliases expanded.
+    size: usize,
 }
 
 enum AnchorState {
@@ -56,6 +63,8 @@ pub struct NodeComposer<'a> {
     warnings: &'a mut Vec<Diagnostic>,
     /// Numbers are typed as in JSON.
     json: bool,
+    /// The number of values that the aliases so far stand for.
+    aliased: usize,
 }
 
 /// The text with an end of its last line: libyaml-safer 0.3 panics on a block scalar whose last line has none.
@@ -86,6 +95,7 @@ impl<'a> NodeComposer<'a> {
             anchors: HashMap::new(),
             warnings,
             json: false,
+            aliased: 0,
         }
     }
 
@@ -166,6 +176,7 @@ impl<'a> NodeComposer<'a> {
                 plain_implicit,
                 ..
             } => {
+                let size = 1 + value.len() / BYTES_PER_VALUE;
                 let mut node = scalar(value, tag.as_deref(), plain_implicit, place)?;
                 if self.json
                     && plain_implicit
@@ -173,7 +184,14 @@ impl<'a> NodeComposer<'a> {
                 {
                     node.kind = YamlNodeKind::Float(value);
                 }
-                Ok(self.register_anchor(anchor, ComposedNode { node, height: 1 }))
+                Ok(self.register_anchor(
+                    anchor,
+                    ComposedNode {
+                        node,
+                        height: 1,
+                        size,
+                    },
+                ))
             }
             EventData::SequenceStart { anchor, tag, .. } => {
                 self.open(anchor.as_ref(), &place);
@@ -190,7 +208,7 @@ impl<'a> NodeComposer<'a> {
     }
 
     fn alias(
-        &self,
+        &mut self,
         name: &str,
         place: &SourceLocation,
         depth: u32,
@@ -199,7 +217,16 @@ impl<'a> NodeComposer<'a> {
             Some(AnchorState::Done(built)) if depth + built.height > MAX_DEPTH => {
                 Err(too_deep(place))
             }
-            Some(AnchorState::Done(built)) => Ok(built.clone()),
+            Some(AnchorState::Done(built)) if self.aliased + built.size > MAX_ALIASED => {
+                let why = format!("the aliases expand to more than {MAX_ALIASED} values");
+                Err(Diagnostic::new(why)
+                    .at(place)
+                    .hint("check for aliases of aliases"))
+            }
+            Some(AnchorState::Done(built)) => {
+                self.aliased += built.size;
+                Ok(built.clone())
+            }
             Some(AnchorState::Open(anchor)) => Err(Diagnostic::new(format!(
                 "alias `*{name}` is used inside the value of its own anchor `&{name}` (line {})",
                 anchor.line
@@ -251,6 +278,7 @@ impl<'a> NodeComposer<'a> {
         };
         let mut items = Vec::new();
         let mut height = 0;
+        let mut size = 1;
         loop {
             let event = self.event()?;
             if matches!(event.data, EventData::SequenceEnd) {
@@ -258,6 +286,7 @@ impl<'a> NodeComposer<'a> {
             }
             let item = self.node(event, depth + 1)?;
             height = height.max(item.height);
+            size += item.size;
             items.push(item.node);
         }
         let node = YamlNode {
@@ -268,6 +297,7 @@ impl<'a> NodeComposer<'a> {
         Ok(ComposedNode {
             node,
             height: height + 1,
+            size,
         })
     }
 
@@ -285,16 +315,20 @@ impl<'a> NodeComposer<'a> {
         let mut merged = Vec::new();
         let mut own = Vec::new();
         let mut height = 0;
+        let mut size = 1;
         loop {
             let event = self.event()?;
             if matches!(event.data, EventData::MappingEnd) {
                 break;
             }
             let merge = is_merge_key(&event);
-            let key = self.node(event, depth + 1)?.node;
+            let key = self.node(event, depth + 1)?;
+            size += key.size;
+            let key = key.node;
             let event = self.event()?;
             let value = self.node(event, depth + 1)?;
             height = height.max(value.height);
+            size += value.size;
             if merge {
                 merge_into(&mut merged, &value.node, &key)?;
             } else {
@@ -310,6 +344,7 @@ impl<'a> NodeComposer<'a> {
         Ok(ComposedNode {
             node,
             height: height + 1,
+            size,
         })
     }
 

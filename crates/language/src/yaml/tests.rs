@@ -157,22 +157,21 @@ fn duplicate_keys_warn_with_both_places() {
 }
 
 #[test]
-fn aliases_are_shared_and_bombs_are_free() {
-    let mut text = "a0: &a0 [x, x]\n".to_owned();
-    for level in 1..60 {
-        let below = level - 1;
-        text.push_str(&format!("a{level}: &a{level} [*a{below}, *a{below}]\n"));
-    }
-    let root = parsed(&text);
-    let Value::Dict(dict) = root.value().expect("converts") else {
+fn aliases_are_limited_in_size_and_depth() {
+    let nest = |levels: usize, width: usize| {
+        let mut text = "a0: &a0 [x]\n".to_owned();
+        for level in 1..levels {
+            let items = vec![format!("*a{}", level - 1); width].join(", ");
+            text.push_str(&format!("a{level}: &a{level} [{items}]\n"));
+        }
+        text
+    };
+    let Value::Dict(dict) = parsed(&nest(6, 10)).value().expect("converts") else {
         panic!("a mapping");
     };
-    assert_eq!(dict.read().expect("lock").len(), 60);
-    for level in 60..300 {
-        let below = level - 1;
-        text.push_str(&format!("a{level}: &a{level} [*a{below}, *a{below}]\n"));
-    }
-    assert!(fault(&text).message.contains("nested"));
+    assert_eq!(dict.read().expect("lock").len(), 6);
+    assert!(fault(&nest(12, 10)).message.contains("aliases expand"));
+    assert!(fault(&nest(300, 1)).message.contains("nested"));
 }
 
 #[test]
