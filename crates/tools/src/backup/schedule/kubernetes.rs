@@ -2,6 +2,7 @@
 
 use super::ScheduledJob;
 use kopsrun_safe_types::foreign::JoinName;
+use kopsrun_step_engine::hint::quote_value;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -71,7 +72,10 @@ pub fn cronjob(job: &ScheduledJob, pod: &PodOptions<'_>) -> Result<String, Strin
     let mut mounts = String::new();
     for (path, key) in &files {
         let path = path.display().to_string();
-        secret.push_str(&format!(" \\\n#   --from-file={key}='{path}'"));
+        secret.push_str(&format!(
+            " \\\n#   --from-file={key}={}",
+            quote_value(&path)
+        ));
         mounts.push_str(&format!(
             "            - {{name: files, subPath: {}, mountPath: {}, readOnly: true}}\n",
             quoted(key),

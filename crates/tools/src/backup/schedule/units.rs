@@ -28,14 +28,14 @@ pub struct SystemdUnit {
     pub text: String,
 }
 
-/// Quotes one word for a unit file, so that systemd expands neither specifiers nor variables in it
-/// (systemd.service(5)).
+/// Quotes one word for a unit file, so that systemd expands no specifier in it. A dollar sign stays:
+/// systemd expands variables only in a command's arguments (systemd.service(5)).
 fn word(text: &str) -> String {
     let escaped = text
         .replace('\\', "\\\\")
         .replace('"', "\\\"")
-        .replace('%', "%%")
-        .replace('$', "$$");
+        .replace('\n', "\\n")
+        .replace('%', "%%");
     format!("\"{escaped}\"")
 }
 
@@ -79,7 +79,7 @@ pub fn units(
                 " {}",
                 word(&format!("XDG_STATE_HOME={dir}"))
             )),
-            directory = job.directory.display(),
+            directory = job.directory.display().to_string().replace('%', "%%"),
         )
     };
 
@@ -126,7 +126,7 @@ mod tests {
         let job = ScheduledJob {
             name: "b".to_owned(),
             timing: CalendarTiming::every(std::time::Duration::from_hours(6)).expect("a rhythm"),
-            directory: "/srv/a b".into(),
+            directory: "/srv/a %b".into(),
             create: Vec::new(),
             drill: None,
             prune: None,
@@ -157,7 +157,8 @@ mod tests {
             "{}",
             service.text
         );
-        assert!(service.text.contains("ReadWritePaths=\"-/var/$$x\"\n"));
+        assert!(service.text.contains("ReadWritePaths=\"-/var/$x\"\n"));
+        assert!(service.text.contains("\nWorkingDirectory=/srv/a %%b\n"));
         assert!(
             timer.text.contains("Persistent=true")
                 && timer.text.contains("OnCalendar=*-*-* 00/6:00:00")
