@@ -1,6 +1,7 @@
 //! Makes text safe for a terminal. Output of hosts is shown on the operator's screen, and a name
 //! with control sequences could rewrite the plan above the confirmation prompt.
 
+use kopsrun_safe_types::foreign::is_steering;
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -32,10 +33,7 @@ pub(crate) fn escape_for_terminal(text: &str) -> Cow<'_, str> {
 }
 
 fn escape(text: &str, as_json: bool) -> Cow<'_, str> {
-    let is_unsafe = |c: char| {
-        c.is_control() && !matches!(c, '\n' | '\t')
-            || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200e}' | '\u{200f}')
-    };
+    let is_unsafe = |c: char| is_steering(c) && !matches!(c, '\n' | '\t');
     if !text.contains(is_unsafe) {
         return Cow::Borrowed(text);
     }

@@ -104,3 +104,13 @@ fn a_home_that_names_itself_is_no_endless_loop() {
     let case = tasks("    - ping:\n").add("ansible.cfg", config);
     case.play().says(0, &[]);
 }
+
+#[test]
+fn the_text_of_a_host_is_no_markup_in_a_report() {
+    let case = tasks("    - fail: {msg: \"<img src=x> [a](b)\\n# c\\e[2J\"}\n");
+    case.play().says(2, &[]);
+
+    let report = case.kopsrun(&["runs", "report", "last"]);
+
+    report.says(0, &[r"\<img src=x\> \[a\](b) \# c \[2J"]);
+}

@@ -33,6 +33,17 @@ pub fn is_fetched(file: &Path) -> bool {
     rustix::fs::getxattr(file, FETCHED, &mut [0; 8][..]).is_ok()
 }
 
+/// Returns true for a character that moves the cursor, or changes the direction of text.
+pub fn is_steering(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200e}' | '\u{200f}')
+}
+
+/// Returns `text` in a form that stays within its cell or sentence.
+pub fn flatten_text(text: &str) -> String {
+    text.replace(is_steering, " ")
+}
+
 /// The name of a file or a directory that somebody else gives: one component, and no hidden one. It can't lead out of the directory that
 /// it is looked for in.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]

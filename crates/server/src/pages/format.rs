@@ -2,6 +2,7 @@
 
 use super::charts::StatusTone;
 use jiff::{SignedDuration, Timestamp};
+use kopsrun_safe_types::foreign::flatten_text;
 use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::wording::{count_of, format_duration};
 use minijinja::value::Serde;
@@ -10,11 +11,11 @@ use minijinja::{Environment, Value};
 /// Returns `text` as one line that Markdown shows as it is.
 fn escape_markdown(text: &str) -> String {
     let mut escaped = String::new();
-    for c in text.chars() {
+    for c in flatten_text(text).chars() {
         if "\\`*_[]<>|&~#".contains(c) {
             escaped.push('\\');
         }
-        escaped.push(if c.is_control() { ' ' } else { c });
+        escaped.push(c);
     }
     escaped
 }
@@ -35,7 +36,7 @@ pub(super) fn filters(environment: &mut Environment<'static>) {
     environment.add_filter("long", format_duration);
     environment.add_filter("count_of", |count: i64, noun: &str| count_of(count, noun));
     environment.add_filter("bytes", bytes);
-    environment.add_filter("markdown", escape_markdown);
+    environment.add_filter("markdown", |text: Value| escape_markdown(&text.to_string()));
     environment.add_filter("plain", shorten_command);
     environment.add_filter("tone_of_run", |state: &str| {
         Value::from(Serde(StatusTone::from_run_state(state)))
