@@ -113,6 +113,10 @@ impl EncryptionArgs {
     fn read_recipients(&self, context: &CommandContext) -> Result<Vec<PublicKey>, CliFailure> {
         let mut recipients: Vec<PublicKey> = Vec::new();
         for key in &self.recipients {
+            if key.contains(super::values::SECRET_KEY) {
+                let why = "--recipient takes an age public key (age1…), but got a secret key";
+                return Err(CliFailure::new(ExitKind::Input, why));
+            }
             let found = encryption::recipients(key)
                 .ok()
                 .filter(|found| !found.is_empty());

@@ -74,7 +74,7 @@ pub(crate) struct OperationArgs {
     )]
     pub kubeconfig: Option<PathBuf>,
     /// age identity file to decrypt and sign backup sets (can be repeated)
-    #[arg(help_heading = "Backup sets", long = "identity", value_name = "FILE")]
+    #[arg(help_heading = "Backup sets", long = "identity", value_name = "FILE", value_parser = super::values::KeyFileParser)]
     pub identities: Vec<PathBuf>,
     /// Read the backup passphrase from the first line of this file
     #[arg(

@@ -57,7 +57,7 @@ fn read_list<T>(
                     place.unwrap_or_default()
                 );
                 return Err(CliFailure::new(ExitKind::Input, why).hint(
-                    "to show the entries for a key, run without the inventory: kopsrun backup trust --identity FILE",
+                    "remove it; then this shows the entries for a key: kopsrun backup trust --identity FILE",
                 ));
             }
         }

@@ -1,8 +1,11 @@
 //! Parsers for the values that many options take. Each kind of value has one syntax, which
 //! docs/command-line.md describes.
 
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use jiff::{Span, SpanRelativeTo};
 use kopsrun_cluster::ReleaseVersion;
+use std::ffi::OsStr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 const SECONDS_PER_DAY: u64 = 86_400;
@@ -73,6 +76,31 @@ pub(crate) fn parse_version(text: &str) -> Result<String, String> {
     match ReleaseVersion::parse_wanted(text) {
         Some(_) => Ok(text.to_owned()),
         None => Err("expected a version such as 1.35 or 1.35.2".to_owned()),
+    }
+}
+
+/// The first characters of an age secret key.
+pub(crate) const SECRET_KEY: &str = "AGE-SECRET-KEY-";
+
+/// Parses the path of a key file. Unlike clap's own errors, it doesn't repeat a key that is given instead.
+#[derive(Clone)]
+pub(crate) struct KeyFileParser;
+
+impl TypedValueParser for KeyFileParser {
+    type Value = PathBuf;
+
+    fn parse_ref(
+        &self,
+        command: &clap::Command,
+        option: Option<&clap::Arg>,
+        value: &OsStr,
+    ) -> Result<PathBuf, clap::Error> {
+        if value.to_string_lossy().contains(SECRET_KEY) {
+            let why = "--identity takes the name of a file, but got the secret key itself\n";
+            let error = clap::Error::raw(clap::error::ErrorKind::ValueValidation, why);
+            return Err(error.with_cmd(command));
+        }
+        PathBufValueParser::new().parse_ref(command, option, value)
     }
 }
 

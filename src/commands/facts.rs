@@ -131,8 +131,8 @@ fn folder(args: &FactsArgs, context: &CommandContext) -> PathBuf {
 
     let folder = cluster_facts::directory(&own, &inventory_key(&sources));
     if args.gather.is_some() {
-        let _only_without_inventory = std::fs::create_dir_all(&own)
-            .and_then(|()| std::fs::write(last, folder.as_os_str().as_encoded_bytes()));
+        let _only_without_inventory =
+            cluster_facts::write_private(&last, folder.as_os_str().as_encoded_bytes());
     }
     folder
 }

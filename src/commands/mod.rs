@@ -78,7 +78,7 @@ pub(crate) enum CliCommand {
     Heal(Box<heal::HealArgs>),
     #[cfg(feature = "daemons")]
     Serve(Box<serve::ServeArgs>),
-    Runs(runs::RunsArgs),
+    Runs(Box<runs::RunsArgs>),
     Resume(resume::ResumeArgs),
     Doc(doc::DocArgs),
     Explain(explain::ExplainArgs),

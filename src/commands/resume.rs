@@ -76,15 +76,7 @@ pub(super) fn run(args: &ResumeArgs, context: &CommandContext) -> Result<u8, Cli
         operation.hosts.inventory.clone_from(&meta.inventory);
     }
     let mut site = operation.site(context)?;
-    let was_over = is_run_over(&site, &id);
-    block_on(context, async {
-        shared_history::close_finished_runs(&site, &StderrProgress).await;
-        Ok(())
-    })?;
-    if !was_over && is_run_over(&site, &id) {
-        if context.format == OutputFormat::Text {
-            context.print("nothing to resume\n")?;
-        }
+    if close_finished_runs(&site, &id, context)? {
         return Ok(0);
     }
 
@@ -103,8 +95,41 @@ pub(super) fn run(args: &ResumeArgs, context: &CommandContext) -> Result<u8, Cli
     run_request(&request, mode, &site, run, context)
 }
 
-fn is_run_over(site: &ClusterSite, id: &str) -> bool {
-    journal::summary(&site.runs, id).is_some_and(|run| overtaken::is_over(site, &run))
+/// Closes the runs that other controllers have finished. Returns true if the run `id` is one of them.
+fn close_finished_runs(
+    site: &ClusterSite,
+    id: &str,
+    context: &CommandContext,
+) -> Result<bool, CliFailure> {
+    let is_over =
+        || journal::summary(&site.runs, id).is_some_and(|run| overtaken::is_over(site, &run));
+    let was_over = is_over();
+    block_on(context, async {
+        shared_history::close_finished_runs(site, &StderrProgress).await;
+        Ok(())
+    })?;
+    let is_closed = !was_over && is_over();
+    if is_closed && context.format == OutputFormat::Text {
+        context.print("nothing to resume\n")?;
+    }
+    Ok(is_closed)
+}
+
+/// Like [`close_finished_runs`], before the question. An inventory that can't be read is reported after it.
+fn close_if_finished(
+    args: &ResumeArgs,
+    meta: &RunMeta,
+    context: &CommandContext,
+) -> Result<bool, CliFailure> {
+    if meta.is_repeated() || meta.inventory.is_empty() {
+        return Ok(false);
+    }
+    let mut operation = args.operation.clone();
+    operation.hosts.inventory.clone_from(&meta.inventory);
+    let site = operation.site(context);
+    site.map_or(Ok(false), |site| {
+        close_finished_runs(&site, &meta.id, context)
+    })
 }
 
 /// Selects the run to resume if none is named: the only unfinished one, after a confirmation.
@@ -128,8 +153,11 @@ fn select_run(
     let why = match runs.as_slice() {
         [] => {
             if context.format == OutputFormat::Text {
-                context.print("there is no unfinished run: nothing to resume\n")?;
-                super::runs::show_unfinished_elsewhere(&args.operation, context)?;
+                let lines = super::runs::list_unfinished_elsewhere(&args.operation, context)?;
+                if lines.is_empty() {
+                    context.print("there is no unfinished run: nothing to resume\n")?;
+                }
+                context.print(&lines.concat())?;
                 if let Some(meta) = find_undone(&all) {
                     let line = meta.line();
                     let purpose = format!("the last run failed (kopsrun {line}); to try it again");
@@ -143,6 +171,9 @@ fn select_run(
         // The user must see which run is resumed: an operation may have been confirmed long ago,
         // and a play never asks.
         [meta] => {
+            if !args.yes && close_if_finished(args, meta, context)? {
+                return Ok(None);
+            }
             let question = format!("Resume the run {}?", describe(meta));
             if args.yes || context.interactive && prompt::confirm(&question) {
                 return Ok(Some(meta.id.clone()));

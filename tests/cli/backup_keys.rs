@@ -483,6 +483,8 @@ fn a_person_who_leaves_is_taken_off() {
     };
     take_off(&format!("{by_bob} until 2999-01-01"));
     assert_eq!(alice.count_trusted(), 1);
+    let signs = format!("{by_bob}  this controller\n");
+    bob.says("backup trust -i inventory.ini", 0, &signs);
     take_off(&format!("{by_bob} until 2001-01-01"));
     assert_eq!(alice.count_trusted(), 0);
     take_off("");
@@ -501,6 +503,16 @@ fn a_secret_key_in_the_inventory_is_not_printed() {
     team.set_variables("kopsrun_recipients: [AGE-SECRET-KEY-1HUNTER2]");
     let text = team.homes[0].says(IMPORT, 4, "all.yml:2");
     assert!(!text.contains("HUNTER2"), "{text}");
+}
+
+#[test]
+fn a_secret_key_in_place_of_its_file_is_not_printed() {
+    let team = SharingTeam::new();
+    for (option, code) in [("--identity", 64), ("--recipient", 4)] {
+        let line = format!("{IMPORT} {option} AGE-SECRET-KEY-1HUNTER2");
+        let text = team.homes[0].says(&line, code, "secret key");
+        assert!(!text.contains("HUNTER2"), "{text}");
+    }
 }
 
 #[test]

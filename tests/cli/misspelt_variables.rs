@@ -61,6 +61,6 @@ fn a_backup_takes_its_set_before_it_fails() {
     let case = with_variable("kopsrun_store: ./sets");
     let path = format!("--path={}", case.path().join("inventory.yml").display());
     case.kopsrun(&["backup", "create", "--only=certs", "--plain", &path])
-        .says(4, &FAULT);
+        .says(2, &FAULT);
     case.kopsrun(&["backup", "list"]).says(0, &["certs-"]);
 }

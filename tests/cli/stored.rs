@@ -7,6 +7,7 @@ use kopsrun::healing::policy::{FleetState, NodeIncident};
 use kopsrun::journal::{EventRecord, RunMeta};
 use kopsrun::operations::OperationRequest;
 use kopsrun::operations::restore_etcd::RestoreEtcdOptions;
+use kopsrun::step_engine::shared_history::RunEntry;
 use kopsrun::tools::backup::schedule::JobDirectory;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -38,6 +39,11 @@ fn records_of_runs() {
         stays::<EventRecord>(line);
     }
     assert!(events.lines().count() > 15);
+}
+
+#[test]
+fn entries_of_the_shared_history() {
+    stays::<RunEntry>(&stored("history-entry.json"));
 }
 
 #[test]

@@ -58,8 +58,8 @@ fn kubekey_never_runs_its_scheduled_backup() {
             "schedule: \"0 */6 * * *\"",
             "concurrencyPolicy: Forbid",
             "nodeSelector: {node-role.kubernetes.io/control-plane: \"\"}",
-            "='/root/inventory.yml'",
-            "='/root/.local/state/kopsrun/backup-key/identity.txt'",
+            "=/root/inventory.yml",
+            "=/root/.local/state/kopsrun/backup-key/identity.txt",
         ],
     );
     host(&format!(
@@ -91,7 +91,7 @@ fn kubekey_never_runs_its_scheduled_backup() {
 
     well("mkdir /root/group_vars; echo 'kopsrun_store: /srv/more' >/root/group_vars/all.yml");
     host("kopsrun backup schedule run etcd-backup").says(
-        4,
+        2,
         &[
             "VERIFIED",
             "etcd-backup failed",

@@ -116,6 +116,60 @@ fn three_controllers_share_two_clusters() {
     assert_eq!(value.trim(), "newest");
 
     the_history_has_all_changes(&bob, staging);
+    the_owner_of_the_store_forges_no_history(&ci, store.path());
+    a_dismissal_has_its_author(lab, &bob, &ci);
+}
+
+fn the_owner_of_the_store_forges_no_history(reader: &TeamMember<'_>, store: &Path) {
+    let now = jiff::Timestamp::now();
+    let folder = store.join(now.strftime("runs-%Y%m").to_string());
+    let mut text = String::new();
+    // Each early state of a run poses as its last.
+    for file in Vec::from_iter(fs::read_dir(&folder).unwrap().flatten()) {
+        let one = fs::read_to_string(file.path()).unwrap();
+        if one.contains(r#""end":null"#) {
+            let copy = file.path().with_extension("").with_extension("999.txt");
+            fs::write(copy, &one).unwrap();
+            text = one;
+        }
+    }
+    let mut entry: Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
+    let [forged, empty] =
+        ["evil", "none"].map(|end| format!("{}-{end}", now.strftime("%Y%m%d-%H%M%S")));
+    entry["id"] = forged.as_str().into();
+    entry["user"] = "eve\nfake \u{1b}[31m".into();
+    fs::write(folder.join(format!("{forged}.1.txt")), entry.to_string()).unwrap();
+    fs::write(folder.join(format!("{empty}.1.txt")), "").unwrap();
+
+    let listed = reader.run("runs --since 1d");
+
+    listed.says(0, &["eve fake", "NOT TRUSTED", "damaged entries", &empty]);
+    assert!(!listed.stdout.contains('\u{1b}'), "{listed}");
+    assert!(!listed.stdout.contains("unfinished"), "{listed}");
+    let report = reader.run(&now.strftime("runs report %Y-%m").to_string());
+    report.says(0, &["Incomplete", &empty]);
+}
+
+fn a_dismissal_has_its_author(lab: &TestLab, bob: &TeamMember<'_>, reader: &TeamMember<'_>) {
+    let replace = [
+        "replace-node",
+        "node3",
+        "--yes",
+        "--accept-new-host-key=node3",
+    ];
+    lab.run(&["replace", "node3"]);
+    assert!(lab.kill_at(&replace, ("step_started", "prepare", 0)));
+    let runs = lab.kopsrun(&["runs", "--since", "1d", "-ojson"]);
+    let runs: Vec<Value> = serde_json::from_str(&runs.stdout).unwrap();
+    let run = runs.iter().rfind(|run| run["state"] == "killed: resume it");
+    let id = run.unwrap()["id"].as_str().unwrap();
+
+    bob.run(&format!("runs dismiss {id} --yes")).says(0, &[]);
+
+    lab.kopsrun(&["resume"]).says(0, &["bob@", "has dismissed"]);
+    for listed in [reader.run("runs"), lab.kopsrun(&["runs", "--since", "1d"])] {
+        listed.says(0, &["dismissed by bob@"]);
+    }
 }
 
 fn one_finishes_what_another_began(lab: &TestLab, bob: &TeamMember<'_>) {
@@ -138,8 +192,10 @@ fn one_finishes_what_another_began(lab: &TestLab, bob: &TeamMember<'_>) {
     for status in [lab.kopsrun(&["status"]), bob.run("status")] {
         assert!(!status.text().contains("unfinished"), "{status}");
     }
-    lab.kopsrun(&["resume", "--yes"])
+    lab.kopsrun(&["resume"])
         .says(0, &["bob@", "has finished the work", "nothing to resume"]);
+    lab.kopsrun(&["runs", "--since", "1d"])
+        .says(0, &["finished by bob@"]);
 }
 
 /// Proves docs/security.md: "Root on a worker does not get a host key accepted".

@@ -9,6 +9,9 @@ use super::error::{BackupError, if_there};
 use super::trusted_signers::{ListedSigner, SignatureDoubt, TrustedSigners, describe_set};
 use age::secrecy::ExposeSecret;
 use age::x25519::Identity;
+use jiff::Timestamp;
+use jiff::civil::Date;
+use jiff::tz::TimeZone;
 use kopsrun_safe_types::foreign::JoinName;
 use kopsrun_safe_types::secret::Secret;
 use rand::RngExt;
@@ -16,6 +19,7 @@ use russh::keys::ssh_key::private::Ed25519Keypair;
 use russh::keys::ssh_key::{HashAlg, LineEnding, SshSig};
 use russh::keys::{PrivateKey, PublicKey};
 use sha2::{Digest, Sha256};
+use std::cmp::Reverse;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -163,6 +167,14 @@ impl SetSigner {
         Ok(name_key(&self.choose_key()?.key))
     }
 
+    /// Returns the fingerprint of the key that belongs to this controller alone, if it has one.
+    ///
+    /// # Errors
+    /// The key can't be read or parsed.
+    pub fn find_own_fingerprint(&self) -> Result<Option<String>, BackupError> {
+        Ok(self.read_own_key()?.map(|own| name_key(&own.key)))
+    }
+
     /// Returns the fingerprint with which the controller signs once `identity` is its stored key.
     pub(super) fn fingerprint_with(&self, identity: &Identity) -> Result<String, BackupError> {
         let own = self.read_own_key()?;
@@ -179,14 +191,18 @@ impl SetSigner {
     fn find_listed_key(&self) -> Result<Option<SigningKeyFile>, BackupError> {
         let files = self.list_identity_files();
         let derived = files.iter().flat_map(IdentityFile::list_signing_keys);
-        let is_listed = |one: &SigningKeyFile| {
-            self.listed
-                .contains(&ListedSigner::without_end(name_key(&one.key)))
-        };
-        Ok(derived.chain(self.read_own_key()?).find(is_listed))
+        let today = Timestamp::now().to_zoned(TimeZone::UTC).date();
+        let usable = derived.chain(self.read_own_key()?).filter_map(|one| {
+            let mut listed = self.listed.iter();
+            let entry = listed.find(|entry| entry.fingerprint == name_key(&one.key))?;
+            let last = entry.until.unwrap_or(Date::MAX);
+            (last >= today).then_some((last, one))
+        });
+        let longest = usable.min_by_key(|(last, _)| Reverse(*last));
+        Ok(longest.map(|(_, one)| one))
     }
 
-    /// Chooses the key that other controllers are most likely to trust.
+    /// Returns the key that other controllers are most likely to trust.
     fn choose_key(&self) -> Result<SigningKeyFile, BackupError> {
         // An identity that the inventory doesn't list may be known to somebody who has left.
         if !self.listed.is_empty() {
@@ -203,18 +219,9 @@ impl SetSigner {
                 return Ok(own);
             }
         }
-        let mut of_stored = stored.iter().flat_map(IdentityFile::list_signing_keys);
-        if let Some(derived) = of_stored.next() {
-            return Ok(derived);
-        }
-
-        let given = self.given_identities.iter();
-        let Some(derived) = given.flat_map(IdentityFile::list_signing_keys).next() else {
-            return self.create_own_key();
-        };
-        // Later commands must trust these sets, also without `--identity`.
-        self.add(&name_key(&derived.key))?;
-        Ok(derived)
+        let files = stored.iter().chain(&self.given_identities);
+        let derived = files.flat_map(IdentityFile::list_signing_keys).next();
+        derived.map_or_else(|| self.create_own_key(), Ok)
     }
 
     /// Reads the key that belongs to this controller alone. Returns `None` if there is none.
@@ -261,7 +268,11 @@ impl SetSigner {
 
     /// Returns the signature of `content` in PEM format.
     pub(super) fn sign(&self, kind: SignedKind, content: &[u8]) -> Result<String, BackupError> {
-        let key = self.choose_key()?.key;
+        let SigningKeyFile { key, path } = self.choose_key()?;
+        if self.given_identities.iter().any(|file| file.path == path) {
+            // A later command must trust what this one signs, also without `--identity`.
+            let _needs_the_option = self.add(&name_key(&key));
+        }
         key.sign(kind.namespace(), HashAlg::Sha256, content)
             .and_then(|signature| signature.to_pem(LineEnding::LF))
             .map_err(|error| BackupError::io(&self.dir)(io::Error::other(error)))

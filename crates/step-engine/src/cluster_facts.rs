@@ -76,7 +76,10 @@ pub(crate) fn drop_foreign(
     }
 
     // A controller that can't write here caches no facts either, and must still run operations.
-    let _unwritable = write_owner(dir, &owner);
+    let _unwritable = write_private(
+        &dir.join(OWNER_FILE),
+        &serde_json::to_vec(&owner).unwrap_or_default(),
+    );
     Ok(())
 }
 
@@ -93,12 +96,16 @@ fn list_addresses(site: &ClusterSite) -> BTreeMap<String, Vec<Option<String>>> {
         .collect()
 }
 
-fn write_owner(dir: &Path, owner: &CacheOwner) -> io::Result<()> {
+/// Writes a file in the state directory, and creates its directory if there is none.
+///
+/// # Errors
+/// The directory or the file can't be written.
+pub fn write_private(file: &Path, content: &[u8]) -> io::Result<()> {
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
-        .create(dir)?;
-    host::files::put(&dir.join(OWNER_FILE), &serde_json::to_vec(owner)?, 0o600)
+        .create(file.parent().unwrap_or(file))?;
+    host::files::put(file, content, 0o600)
 }
 
 #[cfg(test)]

@@ -14,6 +14,10 @@ use std::path::Path;
 /// A file of the run record. It holds the id of the run that completed the work, which may be the
 /// same run.
 const CLOSED: &str = "closed-by";
+/// The first words of the message that ends an overtaken run.
+pub(crate) const OVERTAKEN: &str = "overtaken by the run";
+/// The first words of the message that ends a dismissed run.
+pub const DISMISSED: &str = "dismissed by";
 const NODE_CHANGES: [&str; 3] = [NODE_JOINS[0], NODE_JOINS[1], "remove-node"];
 /// Resuming one of these commands after another run has finished its work would begin a new
 /// rotation.
@@ -153,7 +157,7 @@ pub(crate) fn close_run(runs: &Path, run: &RunSummary, current: &RunMeta) -> std
         end: RunEnd::Failed,
         exit_code: 2,
         message: Some(format!(
-            "overtaken by the run {}: kopsrun {}",
+            "{OVERTAKEN} {}: kopsrun {}",
             current.id,
             current.short_line()
         )),

@@ -11,7 +11,7 @@ use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_connection::{HostKeyVerdict, LinkError, fingerprint_of_line, scan_host_key};
 use kopsrun_journal::EventSink;
-use kopsrun_safe_types::foreign::JoinName;
+use kopsrun_safe_types::foreign::{JoinName, flatten_text};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -108,8 +108,7 @@ impl SharedHostKeys {
         let before = ConfirmedMachines::parse(&std::fs::read(&self.copy).unwrap_or_default());
         let merged = before.clone().merge(list);
         if merged != before {
-            let _read_again = self.copy.parent().map(std::fs::create_dir_all);
-            let _read_again = host::files::put(&self.copy, &merged.to_text(), 0o600);
+            let _read_again = cluster_facts::write_private(&self.copy, &merged.to_text());
         }
         merged
     }
@@ -144,7 +143,7 @@ impl ClusterSite {
         if self.pool.admit_host_key(&target, fingerprint) {
             let text = format!(
                 "{name}: accepted the new host key {fingerprint}, which {} confirmed on {}",
-                machine.by,
+                flatten_text(&machine.by),
                 machine.at.strftime("%F")
             );
             self.host_keys.sink.inform(None, text);

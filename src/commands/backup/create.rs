@@ -133,7 +133,7 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
     objection.map_err(|mut why| {
         why.message = format!("the backup set was taken, but {}", why.message);
         CliFailure {
-            kind: ExitKind::Input,
+            kind: ExitKind::Failed,
             ..why.into()
         }
     })?;

@@ -164,7 +164,13 @@ fn show_keys(signer: &SetSigner, context: &CommandContext) -> Result<(), CliFail
         }));
     }
 
-    let mut lines = vec![format!("{own}  this controller")];
+    let file = signer.key_file().map_err(backup_failure)?;
+    let is_given = signer.given_identities.iter().any(|one| one.path == file);
+    let source = if is_given { ", with --identity" } else { "" };
+    let mut lines = vec![format!("{own}  this controller{source}")];
+    let former = signer.find_own_fingerprint().map_err(backup_failure)?;
+    let former = former.filter(|key| *key != own);
+    lines.extend(former.map(|key| format!("{key}  this controller, for its older sets")));
     lines.extend(trusted.iter().cloned());
     let mut identities = Vec::new();
     for file in signer.list_identity_files() {

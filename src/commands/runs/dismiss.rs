@@ -11,6 +11,7 @@ use crate::journal::{self, EventSink, RecordedRun, RunEnd, RunEvent, RunSummary}
 use crate::step_engine::cluster_site::ClusterSite;
 use crate::step_engine::hint::{OperatorHint, suggest_command};
 use crate::step_engine::list_shared_intents;
+use crate::step_engine::overtaken::DISMISSED;
 use crate::step_engine::shared_history::{self, RunEntry};
 use clap::Args;
 
@@ -32,7 +33,10 @@ pub(super) struct DismissRunArgs {
 
 pub(super) fn run(args: &DismissRunArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let root = run_record::root(&args.operation.records, context);
-    let id = match journal::find(&root, &args.id) {
+    let id = match journal::find(
+        &root,
+        &history::resolve_last(&args.id, &args.operation, context)?,
+    ) {
         Ok(id) => journal::find_outermost(&root, id),
         Err(why) => {
             let (site, entry) = history::find_remote_run(&args.id, why, &args.operation, context)?;
@@ -68,7 +72,7 @@ pub(super) fn run(args: &DismissRunArgs, context: &CommandContext) -> Result<u8,
         run.emit_synced(RunEvent::RunFinished {
             end,
             exit_code: exit.code(),
-            message: Some(format!("dismissed by {user}")),
+            message: Some(format!("{DISMISSED} {user}")),
             next: Vec::new(),
             commands: None,
         })
@@ -153,14 +157,7 @@ fn dismiss_remote(
     confirm_dismissal(args, id, finish, context)?;
 
     let own = run_record::describe_run("runs dismiss", &[], &[], context);
-    entry
-        .continued_by
-        .push(format!("{}@{}", own.user, own.host));
-    entry.end = Some(RunEnd::Failed);
-    entry.last = own
-        .started
-        .max(entry.last + jiff::SignedDuration::from_secs(1));
-    entry.events += 1;
+    entry.dismiss(format!("{}@{}", own.user, own.host), own.started);
     block_on(context, async {
         shared_history::send_entry(site, &entry, &StderrProgress).await;
         Ok(())

@@ -5,14 +5,16 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::{block_on, run_record};
-use crate::facts::cluster_identity::cluster_runs;
-use crate::journal::{self, LoadError, RunError, RunState, RunSummary};
+use crate::facts::cluster_identity::{cluster_runs, inventory_key};
+use crate::journal::{self, LoadError, RunEnd, RunError, RunState, RunSummary};
 use crate::step_engine::cluster_site::ClusterSite;
 use crate::step_engine::groups;
+use crate::step_engine::hint::suggest_command;
 use crate::step_engine::run_identity::RunIdentity;
 use crate::step_engine::shared_history::{
     self, ClusterMarks, HistoryPart, RunEntry, SharedHistory,
 };
+use crate::step_engine::wording::list_some;
 use jiff::Timestamp;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -29,7 +31,7 @@ pub(super) struct RunListing {
     /// True if the runs of other controllers were asked for.
     pub is_shared: bool,
     /// The reason why the runs of other controllers are unknown.
-    pub gap: Option<&'static str>,
+    pub gap: Option<String>,
     /// The control-plane and etcd hosts of the cluster.
     pub servers: Vec<String>,
     /// The ids of the runs that have a record on this controller.
@@ -81,8 +83,9 @@ impl RunListing {
         };
         if context.named_sources(&operation.hosts).is_empty() && operation.stores.is_empty() {
             listing.runs = journal::list_since(&root, period.start)?;
-            listing.gap =
-                Some("these are only this controller's runs; for those of others, add -i");
+            listing.gap = Some(
+                "these are only this controller's runs; for those of others, add -i".to_owned(),
+            );
         } else {
             let site = operation.site(context)?.for_report();
             block_on(context, async {
@@ -92,9 +95,16 @@ impl RunListing {
                 Ok(())
             })?;
             listing.servers = groups::servers(&site);
-            listing.gap = site.stores.is_empty().then_some(
-                "these are only this controller's runs; a shared history needs kopsrun_stores",
-            );
+            if site.stores.is_empty() {
+                let gap =
+                    "these are only this controller's runs; a shared history needs kopsrun_stores";
+                listing.gap = Some(gap.to_owned());
+            } else if !listing.history.damaged.is_empty() {
+                let ids = list_some(&listing.history.damaged);
+                listing.gap = Some(format!(
+                    "the stores have damaged entries, without a trusted signature, for {ids}"
+                ));
+            }
         }
 
         listing
@@ -113,17 +123,31 @@ impl RunListing {
 
     pub(super) fn describe_state(&self, run: &RunSummary) -> String {
         let is_own = self.own.contains(&run.meta.id);
-        let state = match (self.history.find_finisher(run), run.state) {
-            (Some(later), _) if later.meta.id == run.meta.id => "dismissed".to_owned(),
+        // The record of an overtaken run ends as failed, but its entry is as the run had left it.
+        let entry = self.find_entry(run);
+        let left = entry.map_or_else(|| run.clone(), RunEntry::to_summary);
+        let dismissal = entry.and_then(|entry| entry.dismissal.as_ref());
+        let state = match (self.history.find_finisher(&left), run.state) {
+            _ if let Some(dismissal) = dismissal => format!("dismissed by {}", dismissal.by),
             (Some(later), _) => format!("finished by {}", later.name_author()),
             (None, RunState::Killed) if !is_own => "unfinished".to_owned(),
             (None, RunState::Killed) if run.meta.parent.is_none() => "killed: resume it".to_owned(),
             (None, state) => state.name().to_owned(),
         };
-        if self.find_entry(run).is_some_and(|entry| entry.is_untrusted) {
+        if entry.is_some_and(|entry| entry.is_untrusted) {
             format!("{state}, NOT TRUSTED")
         } else {
             state
+        }
+    }
+
+    /// Returns the time of the run's last own event, without a later dismissal or closing.
+    pub(super) fn find_work_end(&self, run: &RunSummary) -> Timestamp {
+        match self.find_entry(run) {
+            Some(entry) if run.state == RunState::Ended(RunEnd::Failed) => {
+                (entry.dismissal.as_ref()).map_or(entry.last, |dismissal| dismissal.stopped)
+            }
+            _ => run.last,
         }
     }
 
@@ -139,6 +163,29 @@ impl RunListing {
 
 async fn identify_cluster(site: &ClusterSite) -> ClusterMarks {
     ClusterMarks::with_memory(site, RunIdentity::read_from_hosts(site).await)
+}
+
+/// Returns `id`. With `-i`, `last` becomes the id of this controller's last run with that inventory.
+pub(super) fn resolve_last(
+    id: &str,
+    operation: &OperationArgs,
+    context: &CommandContext,
+) -> Result<String, CliFailure> {
+    if id != "last" || operation.hosts.inventory.is_empty() {
+        return Ok(id.to_owned());
+    }
+    let inventory = inventory_key(&context.named_sources(&operation.hosts));
+    let runs = journal::list(&run_record::root(&operation.records, context))?;
+    let last = runs.into_iter().rfind(|run| {
+        run.meta.inventory.is_empty() || inventory_key(&run.meta.inventory) == inventory
+    });
+    last.map(|run| run.meta.id).ok_or_else(|| {
+        CliFailure::new(
+            ExitKind::Input,
+            "this controller has no run with that inventory",
+        )
+        .hint(suggest_command("list the runs", "kopsrun runs"))
+    })
 }
 
 /// Finds the run `id` in the shared history. `why` is the reason why this controller has no record of
@@ -198,23 +245,28 @@ pub(super) fn show_entry(entry: &RunEntry, context: &CommandContext) -> Result<u
     lines.extend((entry.continued_by.iter()).map(|user| format!("continued by {user}")));
     lines.extend((entry.failed_step.iter()).map(|step| format!("failed step: {step}")));
     let end = entry.end.map(|end| RunState::Ended(end).name());
-    lines.push(end.unwrap_or("unfinished").to_owned());
+    lines.push(match &entry.dismissal {
+        Some(dismissal) => format!("dismissed by {}", dismissal.by),
+        None => end.unwrap_or("unfinished").to_owned(),
+    });
     lines.push(format!("the whole record is on {}", entry.meta.host));
     context.print(&format!("{}\n", lines.join("\n")))?;
     Ok(0)
 }
 
-/// Prints the recent runs that other controllers have not finished, if the inventory names stores.
-pub(in crate::commands) fn show_unfinished_elsewhere(
+/// Returns a line for each recent run that another controller has not finished, if the inventory names
+/// stores.
+pub(in crate::commands) fn list_unfinished_elsewhere(
     operation: &OperationArgs,
     context: &CommandContext,
-) -> Result<(), CliFailure> {
+) -> Result<Vec<String>, CliFailure> {
+    let mut lines = Vec::new();
     if context.named_sources(&operation.hosts).is_empty() {
-        return Ok(());
+        return Ok(lines);
     }
     let site = operation.site(context)?.for_report();
     if site.stores.is_empty() {
-        return Ok(());
+        return Ok(lines);
     }
 
     let own = journal::list(&site.runs)?;
@@ -222,17 +274,17 @@ pub(in crate::commands) fn show_unfinished_elsewhere(
         Ok(shared_history::read_recent(&site, identify_cluster(&site).await, &[]).await)
     })?;
     for entry in shared_history::list_unfinished(&history, &own) {
-        context.print(&format!(
+        lines.push(format!(
             "the run {} of {} has not finished; unless it is still running, run its command again: kopsrun {}\n",
             entry.meta.id,
             entry.name_author(),
             entry.meta.line()
-        ))?;
+        ));
     }
     for why in &history.failures {
-        context.print(&format!(
+        lines.push(format!(
             "the runs of other controllers are unknown: {why}\n"
-        ))?;
+        ));
     }
-    Ok(())
+    Ok(lines)
 }

@@ -7,7 +7,7 @@ mod prune;
 #[cfg(feature = "daemons")]
 mod report;
 
-pub(super) use history::show_unfinished_elsewhere;
+pub(super) use history::list_unfinished_elsewhere;
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
@@ -107,7 +107,10 @@ fn list(args: &RunsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     // The start time needs no column, because the id contains it.
     let mut table = TextTable::new(["RUN", "AGE", "TOOK", "BY", "STATE", "COMMAND"]);
     for run in runs {
-        let took = run.last.duration_since(run.meta.started).as_secs_f64();
+        let took = listing
+            .find_work_end(run)
+            .duration_since(run.meta.started)
+            .as_secs_f64();
         table.row([
             run.meta.id.clone(),
             format_age(run.meta.started, Timestamp::now()),
@@ -125,12 +128,14 @@ fn list(args: &RunsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let mut report = ReportText::default();
     if !runs.is_empty() {
         report.table(&table);
+    } else if !listing.history.failures.is_empty() {
+        return listing.fail_if_incomplete();
     } else if args.since.is_some() {
         report.line(LineTone::Plain, "no changes in that time");
     } else {
         report.line(LineTone::Plain, "no runs yet");
     }
-    if let Some(gap) = listing.gap {
+    if let Some(gap) = &listing.gap {
         report.line(LineTone::ATTENTION, gap);
     }
     context.print_report(&report)?;
@@ -147,6 +152,7 @@ fn state_tone(state: RunState) -> LineTone {
 }
 
 fn show(id: &str, operation: &OperationArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let id = &history::resolve_last(id, operation, context)?;
     let (meta, events) = match journal::open(&run_record::root(&operation.records, context), id) {
         Ok(record) => record,
         Err(why) => {

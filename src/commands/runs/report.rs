@@ -1,16 +1,16 @@
 //! `kopsrun runs report`: writes a run or a month as one file, for tickets and archives.
 
-use super::history::RunListing;
+use super::history::{self, RunListing};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::journal;
 use crate::server::{MonthOfRuns, WrittenReport, report, report_month};
+use crate::step_engine::hint::suggest_command;
 use crate::step_engine::shared_history::HistoryPart;
 use clap::Args;
 use host::files::{self, FileAttributes};
-use jiff::Timestamp;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use std::path::PathBuf;
@@ -44,7 +44,16 @@ fn report_run(
     context: &CommandContext,
 ) -> Result<(String, String), CliFailure> {
     let root = run_record::root(&args.operation.records, context);
-    let id = journal::find(&root, &args.id)?;
+    let id = history::resolve_last(&args.id, &args.operation, context)?;
+    let id = match journal::find(&root, &id) {
+        Ok(id) => id,
+        Err(why) => {
+            let (_, entry) = history::find_remote_run(&id, why, &args.operation, context)?;
+            let why = format!("the record of the run {id} is on {}", entry.meta.host);
+            let hint = suggest_command("show its plan and its end", "kopsrun runs show");
+            return Err(CliFailure::new(ExitKind::Input, why).hint(hint.value(&id)));
+        }
+    };
     let (_, records) = journal::open(&root, &id)?;
     let summary = journal::summary(&root, &id).ok_or_else(|| {
         CliFailure::new(
@@ -69,9 +78,7 @@ fn report_whole_month(
     let period = period().map_err(|why| CliFailure::new(ExitKind::Usage, why.to_string()))?;
     let parts = [HistoryPart::Changes, HistoryPart::Backups];
 
-    // A later run may have finished the work of one that stopped in this month.
-    let since = period.start..Timestamp::MAX;
-    let listing = RunListing::read_history(&args.operation, &parts, &since, context)?;
+    let listing = RunListing::read_history(&args.operation, &parts, &period, context)?;
     listing.fail_if_incomplete()?;
 
     let entries = listing.history.entries.iter();
@@ -80,7 +87,7 @@ fn report_whole_month(
     let month = MonthOfRuns {
         month: &args.id,
         servers: listing.servers.clone(),
-        gap: listing.gap,
+        gap: listing.gap.as_deref(),
         runs: runs.collect(),
     };
     report_month(&month, form).map_err(describe_failure)

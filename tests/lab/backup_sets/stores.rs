@@ -106,12 +106,12 @@ pub(super) fn copies_lie_on_a_disk_and_on_another_host(lab: &TestLab) {
         ],
     );
     assert_eq!(
-        lab.sh("node3", "ls -A /home/ops/sets"),
+        lab.sh("node3", "ls -A --ignore='runs-*' /home/ops/sets"),
         format!("{new}\nlost+found")
     );
 
     // A job in a container has a new home directory each time.
     fs::remove_dir_all(lab.state().join("backup-key")).expect("removed");
     lab.kopsrun(&["backup", "create"])
-        .says(2, &["only the new key", "--recipient"]);
+        .says(2, &["only the new key", "kopsrun_recipients"]);
 }

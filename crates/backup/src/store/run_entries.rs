@@ -164,6 +164,13 @@ pub async fn read_entries(
     Ok(entries.into_iter().flatten().collect())
 }
 
+/// The fields of an entry that its file's name repeats.
+#[derive(serde::Deserialize)]
+struct EntryPosition {
+    id: String,
+    events: u64,
+}
+
 async fn read_latest(
     store: &dyn BackupStore,
     trusted: &TrustedSigners,
@@ -171,7 +178,7 @@ async fn read_latest(
     states: BTreeMap<u64, StoredObject>,
 ) -> io::Result<Option<StoredEntry>> {
     let mut untrusted = None;
-    for object in states.into_values().rev() {
+    for (events, object) in states.into_iter().rev() {
         let Some(reader) = if_there(store.read(&object.set, &object.file).await)? else {
             continue;
         };
@@ -182,10 +189,13 @@ async fn read_latest(
         let line = parts.next().unwrap_or_default();
         let name = format!("run-{id}");
         let doubt = trusted.find_doubt(SignedKind::RunEntry, &name, line, parts.next());
+        // A signature doesn't cover the file's name, so a copy could pose as a later state.
+        let position = serde_json::from_slice::<EntryPosition>(line);
+        let is_in_place = position.is_ok_and(|own| own.id == id && own.events == events);
         let entry = StoredEntry {
             id: id.clone(),
             line: line.to_vec(),
-            is_trusted: doubt.is_none(),
+            is_trusted: doubt.is_none() && is_in_place,
         };
         if entry.is_trusted {
             return Ok(Some(entry));

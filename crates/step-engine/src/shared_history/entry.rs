@@ -1,16 +1,18 @@
 //! One entry of the shared history. Whoever can read a store can read it, so it has no free text of a
-//! run: no message, no note of a plan, and no path or URL.
+//! run: no message, no note of a plan, and no directory or URL.
 
 use super::HistoryPart;
 use crate::cluster_site::ClusterSite;
 use crate::groups;
+use crate::overtaken::{DISMISSED, OVERTAKEN};
 use crate::run_identity::RunIdentity;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::is_named_like_set;
 use kopsrun_journal::{EventRecord, RunEnd, RunEvent, RunMeta, RunState, RunSummary};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
+use std::path::Path;
 
 const BACKUP_COMMANDS: [&str; 3] = ["backup create", "backup drill", "backup prune"];
 /// The commands that change a cluster without steps.
@@ -56,6 +58,15 @@ impl ClusterMarks {
     }
 }
 
+/// The decision that nobody will finish a run.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RunDismissal {
+    /// The user and the controller.
+    pub by: String,
+    /// The time of the run's last event before that.
+    pub stopped: Timestamp,
+}
+
 /// The state of one run at one moment.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RunEntry {
@@ -75,8 +86,9 @@ pub struct RunEntry {
     pub failed_step: Option<String>,
     /// The backup sets that its result names, or the hosts that a play has changed.
     pub subjects: Vec<String>,
-    /// The users and controllers that have resumed or dismissed it.
+    /// The users and controllers that have resumed it.
     pub continued_by: Vec<String>,
+    pub dismissal: Option<RunDismissal>,
     /// True if it is from a record on this controller, whose process is alive.
     #[serde(skip)]
     pub is_running: bool,
@@ -88,6 +100,25 @@ pub struct RunEntry {
 impl RunEntry {
     /// Summarises a run. `events` may be its outline.
     pub fn new(meta: &RunMeta, events: &[EventRecord], cluster: ClusterMarks) -> Self {
+        if let [earlier @ .., opened, closed] = events
+            && let RunEvent::RunResumed { user, host, .. } = &opened.event
+            && let RunEvent::RunFinished {
+                message: Some(message),
+                ..
+            } = &closed.event
+        {
+            // The run that has done the work has its own entry.
+            if message.starts_with(OVERTAKEN) {
+                return Self::new(meta, earlier, cluster);
+            }
+            if message.starts_with(DISMISSED) {
+                let mut entry = Self::new(meta, earlier, cluster);
+                entry.dismiss(format!("{user}@{host}"), closed.time);
+                entry.events = closed.seq + 1;
+                return entry;
+            }
+        }
+
         let mut entry = Self {
             meta: strip_meta(meta),
             cluster,
@@ -98,6 +129,7 @@ impl RunEntry {
             failed_step: None,
             subjects: Vec::new(),
             continued_by: Vec::new(),
+            dismissal: None,
             is_running: false,
             is_untrusted: false,
         };
@@ -137,6 +169,16 @@ impl RunEntry {
         shorten_list(&mut entry.plan);
         shorten_list(&mut entry.subjects);
         entry
+    }
+
+    /// Makes this the run's next state, in which it was dismissed at `time`.
+    pub fn dismiss(&mut self, by: String, time: Timestamp) {
+        let stopped = self.last;
+        self.dismissal = Some(RunDismissal { by, stopped });
+        self.end = Some(RunEnd::Failed);
+        // The clock of the run's controller may be ahead.
+        self.last = time.max(stopped + SignedDuration::from_millis(1));
+        self.events += 1;
     }
 
     /// Returns the run as the journal would list it.
@@ -202,7 +244,7 @@ pub(super) fn strip_meta(meta: &RunMeta) -> RunMeta {
     let arguments = if meta.is_repeated() {
         // The options of a play can have a password under any name.
         let line = meta.short_line();
-        line.split(' ').skip(1).map(str::to_owned).collect()
+        line.split(' ').skip(1).map(strip_word).collect()
     } else {
         meta.arguments.iter().map(|word| strip_word(word)).collect()
     };
@@ -221,10 +263,15 @@ fn is_plain(text: &str) -> bool {
         .all(|c| c.is_alphanumeric() || "-_.,:=!&*".contains(c))
 }
 
+/// Keeps of a path only the file's name, by which a colleague finds his own copy.
 fn strip_word(word: &str) -> String {
-    match word.split_once('=') {
+    let is_path = !word.contains([':', '=']) && word.split('/').all(is_plain);
+    match (word.split_once('='), Path::new(word).file_name()) {
         _ if is_plain(word) => word.to_owned(),
-        Some((option, _)) if option.starts_with("--") && is_plain(option) => format!("{option}=…"),
+        (Some((option, value)), _) if option.starts_with("--") && is_plain(option) => {
+            format!("{option}={}", strip_word(value))
+        }
+        (_, Some(name)) if is_path => format!("…/{}", name.display()),
         _ => "…".to_owned(),
     }
 }
@@ -269,11 +316,10 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    /// Proves docs/security.md: "The shared history has no messages, paths or URLs".
+    /// Proves docs/security.md: "The shared history has no messages, directories or URLs".
     #[test]
     fn an_entry_has_no_free_text() {
-        let line =
-            "node4 --prometheus https://me:hunter2@metrics --store=s3://hunter2 --limit all:!a";
+        let line = "node4 --prometheus https://me:hunter2@metrics --store=s3://hunter2 --limit all:!a --after-node /hunter2/after.yml";
         let arguments: Vec<_> = line.split(' ').map(str::to_owned).collect();
         let mut meta = RunMeta::new("patch", &arguments, vec!["/home/hunter2".into()]);
         meta.options = json!({ "gate": { "url": "https://me:hunter2@metrics" }, "hosts": ["a"] });
@@ -294,7 +340,7 @@ mod tests {
         assert!(!json!(entry).to_string().contains("hunter2"), "{entry:?}");
         assert_eq!(
             entry.meta.line(),
-            "patch node4 --prometheus … --store=… --limit all:!a"
+            "patch node4 --prometheus … --store=… --limit all:!a --after-node …/after.yml"
         );
         assert_eq!(entry.plan, ["Patch a"]);
         assert_eq!(entry.failed_step.as_deref(), Some("Update a"));

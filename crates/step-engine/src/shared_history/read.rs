@@ -10,8 +10,9 @@ use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::store::{StoredEntry, read_entries};
 use kopsrun_journal::{EventSink, RunEnd, RunState, RunSummary};
-use kopsrun_safe_types::foreign::JoinName;
-use std::collections::BTreeMap;
+use kopsrun_safe_types::foreign::{JoinName, flatten_text};
+use serde_json::Value as Json;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 use tokio::time::timeout;
@@ -26,6 +27,8 @@ pub struct SharedHistory {
     pub entries: Vec<RunEntry>,
     /// The stores and entries that can't be read. They may hide runs.
     pub failures: Vec<OperationError>,
+    /// The ids in the names of files that are neither trusted nor an entry.
+    pub damaged: BTreeSet<String>,
     cluster: ClusterMarks,
 }
 
@@ -39,17 +42,24 @@ impl ClusterMarks {
     }
 }
 
-/// Reads the entries in the stores for the runs on `cluster` that began within `period`.
+/// Reads the entries in the stores for the runs on `cluster` that began within `period`. Later changes
+/// are read too, because they may have finished the work of an earlier one.
 pub async fn read_history(
     site: &ClusterSite,
     cluster: ClusterMarks,
     parts: &[HistoryPart],
     period: &Range<Timestamp>,
 ) -> SharedHistory {
+    let open_ended = period.start..Timestamp::MAX;
     let mut reads = Vec::new();
     for store in &site.stores {
-        let read = |part: &HistoryPart| read_entries(&site.backups, store.as_ref(), *part, period);
-        reads.extend(parts.iter().map(read));
+        for part in parts {
+            let period = match part {
+                HistoryPart::Changes => &open_ended,
+                HistoryPart::Backups => period,
+            };
+            reads.push(read_entries(&site.backups, store.as_ref(), *part, period));
+        }
     }
 
     let mut history = SharedHistory {
@@ -59,39 +69,49 @@ pub async fn read_history(
     let mut entries = Vec::new();
     for read in join_all(reads).await {
         match read {
-            Ok(stored) => entries.extend(stored.iter().map(parse_entry)),
+            Ok(stored) => entries.extend(stored),
             Err(why) => history.failures.push(why.into()),
         }
     }
     history.failures.dedup();
 
-    for entry in entries {
-        match entry {
-            Ok(entry) if history.cluster.shares_history(&entry.cluster) => {
+    for stored in entries {
+        match parse_entry(&stored) {
+            Some(entry) if history.cluster.shares_history(&entry.cluster) => {
                 history.entries.push(entry);
             }
-            Ok(_) => {}
-            Err(why) => history.failures.push(why),
+            Some(_) => {}
+            None if stored.is_trusted => history.failures.push(OperationError::new(format!(
+                "the entry of the run {} in the shared history has a form that this version can't read",
+                stored.id
+            ))),
+            None => {
+                history.damaged.insert(flatten_text(&stored.id));
+            }
         }
     }
     history.keep_latest_states();
     history
 }
 
-fn parse_entry(stored: &StoredEntry) -> Result<RunEntry, OperationError> {
-    let entry = serde_json::from_slice::<RunEntry>(&stored.line).ok();
-    // A signature doesn't cover the file's name.
-    let entry = entry.filter(|entry| entry.meta.id == stored.id);
-    let entry = entry.ok_or_else(|| {
-        OperationError::new(format!(
-            "the entry of the run {} in the shared history is damaged",
-            stored.id
-        ))
-    })?;
-    Ok(RunEntry {
+fn parse_entry(stored: &StoredEntry) -> Option<RunEntry> {
+    let mut document = serde_json::from_slice(&stored.line).ok()?;
+    flatten_texts(&mut document);
+    let entry: RunEntry = serde_json::from_value(document).ok()?;
+    (entry.meta.id == stored.id).then_some(RunEntry {
         is_untrusted: !stored.is_trusted,
         ..entry
     })
+}
+
+/// Keeps each text of an entry from printing lines or colours of its own.
+fn flatten_texts(value: &mut Json) {
+    match value {
+        Json::String(text) => *text = flatten_text(text),
+        Json::Array(items) => items.iter_mut().for_each(flatten_texts),
+        Json::Object(fields) => fields.values_mut().for_each(flatten_texts),
+        _ => {}
+    }
 }
 
 /// Reads the changes since the oldest of the controller's `own` runs that is unfinished, and at least
@@ -101,7 +121,9 @@ pub async fn read_recent(
     cluster: ClusterMarks,
     own: &[RunSummary],
 ) -> SharedHistory {
-    let unfinished = own.iter().filter(|run| run.is_unfinished());
+    let unfinished = own
+        .iter()
+        .filter(|run| run.is_unfinished() && !run.meta.is_repeated());
     let times = unfinished.map(|run| run.meta.started);
     let since = times.fold(Timestamp::now() - RECENT, Timestamp::min);
     let period = since..Timestamp::MAX;
@@ -224,9 +246,9 @@ pub async fn close_finished_runs(site: &ClusterSite, sink: &dyn EventSink) {
 
 fn describe_end(run: &RunSummary, later: &RunEntry) -> String {
     let id = &run.meta.id;
-    match later.continued_by.last() {
-        Some(user) if later.meta.id == *id => format!("{user} has dismissed the run {id}"),
-        _ => format!(
+    match &later.dismissal {
+        Some(dismissal) => format!("{} has dismissed the run {id}", dismissal.by),
+        None => format!(
             "{} has finished the work of the run {id}, in the run {}",
             later.name_author(),
             later.meta.id

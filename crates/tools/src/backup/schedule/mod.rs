@@ -20,7 +20,6 @@ use kopsrun_facts::cluster_identity::resolve_links;
 use kopsrun_safe_types::foreign::JoinName;
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::DefaultInventories;
-use kopsrun_step_engine::hint::suggest_command;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
@@ -117,13 +116,7 @@ impl ScheduledJob {
                 "a job {name} already exists for another inventory: {before:?}"
             ))
             .hint("choose another name for the new job")
-            .hint(
-                suggest_command(
-                    "or remove the existing job first",
-                    "kopsrun backup schedule remove",
-                )
-                .value(&name),
-            )),
+            .hint("or remove the existing job first, and name its own inventory for that")),
         }
     }
 }
