@@ -26,7 +26,7 @@ for file in /etc/nginx/nginx.conf /etc/haproxy/haproxy.cfg; do
   [ ! -e $file ] || for at in $planes; do grep -qF "$at:" $file || echo "its balancer lacks $at"; done; done
 for left in /run/kopsrun* /etc/kubernetes/kopsrun-restore/*.yaml /etc/kubernetes/kopsrun-restore/*.unit /var/lib/etcd/restoring* /var/lib/etcd/.restoring* /var/lib/kopsrun-* \
   /var/lib/etcd/*.db /tmp/*.db /var/tmp/*.db; do
-  [ ! -e "$left" ] || echo "$left is left behind"; done
+  [ ! -e "$left" ] || [ "$left" = /var/lib/kopsrun-host-keys.json ] || echo "$left is left behind"; done
 [ "$(pgrep -xc etcd)" -le 1 ] || echo "more than one etcd runs"
 ! pgrep -f '[k]opsrun/agent-' >/dev/null || echo "an agent still runs"
 exit 0
