@@ -385,7 +385,8 @@ pub(crate) fn refuse_last_copies(
         return Err(OperationError::new(format!(
             "no other node is known to have a healthy copy: {node} may have the last copy of {last}"
         ))
-        .hint("first add a copy on another node, and wait until it is healthy"));
+        .hint("first add a copy on another node, and wait until it is healthy")
+        .hint("if it is a database's primary, switch over to a replica first"));
     }
 
     match data.unread.keys().next() {

@@ -24,6 +24,9 @@ pub struct DataCopy {
     /// The node's name, or `None` for a Pending pod that is pinned to no node.
     pub node: Option<String>,
     pub is_healthy: bool,
+    /// True if it may lack the latest writes, although it is healthy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_lag: bool,
     /// The PersistentVolumeClaims with the data, as `namespace/name`. Without any, the data are on
     /// the node's machine.
     pub claims: Vec<String>,
@@ -41,6 +44,9 @@ pub struct DataSet {
     pub name: String,
     /// True if each member has only a part of the data, so that another member can't stand for it.
     pub is_sharded: bool,
+    /// The roles that work only while more than half of their members do.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub majorities: BTreeSet<String>,
     /// The limits of the rule, as a sentence for plans.
     pub note: Option<String>,
     /// The desired number of copies, or `None` if the object doesn't say it.
@@ -106,11 +112,14 @@ struct SetRemainder<'a> {
     /// The number of healthy copies. It is 0 if a role is missing, because the rest is of no use then.
     count: usize,
     missing_role: Option<&'a String>,
+    /// True if members of that role are left, but too few.
+    is_minority: bool,
 }
 
 impl fmt::Display for SetRemainder<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.missing_role {
+            Some(role) if self.is_minority => write!(f, "no majority of {role}s"),
             Some(role) => write!(f, "no {role}"),
             None => write!(f, "{}", self.count),
         }
@@ -155,11 +164,19 @@ impl DataSet {
             }
         }
 
-        let is_kept = |role: &&String| healthy.iter().any(|copy| copy.roles.contains(*role));
-        let missing_role = gone_roles.into_iter().find(|role| !is_kept(role));
+        let count_kept = |role: &String| {
+            let kept = healthy.iter().filter(|copy| copy.roles.contains(role));
+            kept.count()
+        };
+        let missing_role = gone_roles.into_iter().find(|role: &&String| {
+            let members = self.copies.iter().filter(|copy| copy.roles.contains(*role));
+            let kept = count_kept(role);
+            kept == 0 || self.majorities.contains(*role) && kept * 2 <= members.count()
+        });
         SetRemainder {
             count: missing_role.map_or(healthy.len(), |_| 0),
             missing_role,
+            is_minority: missing_role.is_some_and(|role| count_kept(role) > 0),
         }
     }
 
@@ -177,13 +194,26 @@ impl DataSet {
         survivors == 0 || self.is_sharded && !self.is_safe
     }
 
+    /// Returns true if no copy beside these disks is known to have all data.
+    fn needs_disks(&self, disks: &NodeDisks) -> bool {
+        let mut others = self.copies.iter().filter(|copy| !copy.is_stored_on(disks));
+        self.may_be_lost(self.find_survivors(disks).count)
+            || !others.any(|copy| copy.is_healthy && !copy.may_lag)
+    }
+
+    /// Returns true if any member may have the last copy of a shard, and the set doesn't show which.
+    /// Nothing would tell when it has recovered from the outage of one more.
+    fn has_unknown_shards(&self) -> bool {
+        self.is_sharded && !self.is_safe && self.copies.len() > 1
+    }
+
     /// Returns true if the set has all its copies, and its system sees no fault.
     pub fn is_complete(&self) -> bool {
         let wanted = self.wanted.unwrap_or(self.copies.len());
         self.is_safe && self.warnings.is_empty() && self.count_healthy() >= wanted
     }
 
-    /// Returns true if the set is less safe than `before`. One that is new must be complete.
+    /// Returns true if the set is less safe than `before`, or may be. One that is new must be complete.
     pub fn is_worse_than(&self, before: Option<&Self>) -> bool {
         let Some(before) = before else {
             return !self.is_complete();
@@ -194,6 +224,7 @@ impl DataSet {
             .min(self.wanted.unwrap_or(usize::MAX));
         self.count_healthy() < needed
             || before.is_safe && !self.is_safe
+            || self.has_unknown_shards()
             || !self.warnings.is_subset(&before.warnings)
     }
 
@@ -285,6 +316,7 @@ impl ApplicationData {
     ) -> Vec<String> {
         let mut alike = BTreeMap::<_, Vec<&str>>::new();
         let mut unhealthy = Vec::new();
+        let mut awaited = Vec::new();
         let mut limits = BTreeSet::new();
         for set in self.sets.values() {
             let Some((impact, fate)) = find_fate(set) else {
@@ -293,7 +325,9 @@ impl ApplicationData {
             let fate = format!("{}, {fate}", set.describe_count());
             alike.entry((impact, fate)).or_default().push(&set.name);
             limits.extend(set.note.clone());
-            if !set.is_complete() {
+            if set.has_unknown_shards() {
+                awaited.push(set.describe());
+            } else if !set.is_complete() {
                 unhealthy.push(set.describe());
             }
         }
@@ -312,6 +346,12 @@ impl ApplicationData {
                 list_some(unhealthy)
             ));
         }
+        if !awaited.is_empty() {
+            notes.push(format!(
+                "no node with a healthy member goes down before this is safe again: {}",
+                list_some(awaited)
+            ));
+        }
         notes.extend(limits);
         notes.extend(self.unread.keys().map(|one| self.describe_unread(one)));
         notes
@@ -325,10 +365,10 @@ impl ApplicationData {
         }
     }
 
-    /// Returns the names of the sets that have a copy on these disks, and no healthy one elsewhere.
+    /// Returns the names of the sets that have a copy on these disks, and no healthy, current one elsewhere.
     pub fn list_last_copies(&self, disks: &NodeDisks) -> Vec<&str> {
         let stored = self.sets.values().filter(|set| set.is_stored_on(disks));
-        let last = stored.filter(|set| set.may_be_lost(set.find_survivors(disks).count));
+        let last = stored.filter(|set| set.needs_disks(disks));
         last.map(|set| set.name.as_str()).collect()
     }
 
@@ -336,9 +376,7 @@ impl ApplicationData {
     pub fn find_spare_copy(&self, claim: &str, disks: &NodeDisks) -> Option<&DataSet> {
         let has_claim = |copy: &DataCopy| copy.claims.iter().any(|own| own == claim);
         self.sets.values().find(|set| {
-            !set.is_sharded
-                && set.copies.iter().any(has_claim)
-                && set.find_survivors(disks).count > 0
+            !set.is_sharded && set.copies.iter().any(has_claim) && !set.needs_disks(disks)
         })
     }
 

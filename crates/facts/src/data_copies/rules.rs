@@ -61,6 +61,9 @@ pub(super) struct CopyObjects {
     node: Option<String>,
     #[serde(default)]
     healthy_when: Json,
+    current_when: Option<Json>,
+    #[serde(default)]
+    majorities: BTreeSet<String>,
     /// The conditions under which a member has each role.
     #[serde(default)]
     roles: BTreeMap<String, Json>,
@@ -107,6 +110,11 @@ impl CopyRule {
             return Err("copies that are not pods need `node`".to_owned());
         }
 
+        let mut majorities = copies.majorities.iter();
+        if let Some(role) = majorities.find(|role| !copies.roles.contains_key(*role)) {
+            return Err(format!("`majorities` names {role}, which `roles` lacks"));
+        }
+
         let fields = [
             &rule.name,
             &rule.wanted,
@@ -121,7 +129,8 @@ impl CopyRule {
             expressions.extend([progress.owner.as_str(), progress.percent.as_str()]);
         }
         let conditions = [&rule.safe_when, &copies.healthy_when];
-        let optional = rule.skip_when.iter().chain(copies.roles.values());
+        let optional = rule.skip_when.iter().chain(&copies.current_when);
+        let optional = optional.chain(copies.roles.values());
         for condition in conditions.into_iter().chain(optional) {
             let parts = items(condition).chain([condition]);
             expressions.extend(parts.filter_map(Json::as_str));
@@ -283,6 +292,7 @@ impl<'a> SystemSets<'a> {
             system: self.system.to_owned(),
             name: label.unwrap_or_else(|| own_label.trim_start_matches('/').to_owned()),
             is_sharded: rule.is_sharded,
+            majorities: rule.copies.majorities.clone(),
             note: rule.note.clone(),
             wanted: wanted.and_then(|text| text.parse().ok()),
             copies: Vec::new(),
@@ -314,6 +324,11 @@ impl<'a> SystemSets<'a> {
             node: templar.evaluate_text(source.node.as_ref()),
             is_healthy: object["metadata"]["deletionTimestamp"].is_null()
                 && templar.check_condition(&source.healthy_when) == Ok(true),
+            may_lag: match &source.current_when {
+                Some(condition) => templar.check_condition(condition) != Ok(true),
+                // A Ready pod says nothing of its data. A sharded set has a verdict of its own.
+                None => source.resource == PODS && !self.rule.is_sharded,
+            },
             ..DataCopy::default()
         };
         for (role, condition) in &source.roles {

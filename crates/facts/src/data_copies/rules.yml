@@ -50,6 +50,7 @@ Rook:
     roles:
       OSD: item.metadata.labels.app == 'rook-ceph-osd'
       monitor: item.metadata.labels.app == 'rook-ceph-mon'
+    majorities: [monitor]
 
 CloudNativePG:
   resource: clusters.postgresql.cnpg.io
@@ -65,6 +66,8 @@ CloudNativePG:
     owner: item.metadata.labels['cnpg.io/cluster']
     # A pod that somebody has made by hand with the same labels has no data.
     healthy_when: item.metadata.ownerReferences[0].kind == 'Cluster'
+    # A replica stays Ready while its replication stands still. Older versions have only the label `role`.
+    current_when: item.metadata.labels['cnpg.io/instanceRole'] | default(item.metadata.labels.role) == 'primary'
 
 Strimzi:
   resource: kafkas.kafka.strimzi.io
@@ -72,15 +75,19 @@ Strimzi:
   note: Kubernetes doesn't show whether Kafka's partitions are in sync, so only Ready pods are counted
   copies:
     resource: pods
-    selector: strimzi.io/kind=Kafka,strimzi.io/component-type in (kafka,zookeeper)
-    owner: item.metadata.labels['strimzi.io/cluster']
+    selector: strimzi.io/kind=Kafka
+    # Before 0.33, only this label distinguished the members from the operators and exporters.
+    owner: >-
+      item.metadata.labels['strimzi.io/cluster']
+      if item.metadata.labels['strimzi.io/name'] is search('-(kafka|zookeeper)$') else none
     roles:
       # Before KRaft, each Kafka pod was a broker, and had no label that says so.
       broker:
-        - item.metadata.labels['strimzi.io/component-type'] | default('') == 'kafka'
+        - item.metadata.labels['strimzi.io/name'] is search('-kafka$')
         - item.metadata.labels['strimzi.io/broker-role'] | default('true') == 'true'
       controller: item.metadata.labels['strimzi.io/controller-role'] | default('') == 'true'
-      ZooKeeper: item.metadata.labels['strimzi.io/component-type'] | default('') == 'zookeeper'
+      ZooKeeper: item.metadata.labels['strimzi.io/name'] is search('-zookeeper$')
+    majorities: [controller, ZooKeeper]
 
 Elasticsearch:
   resource: elasticsearches.elasticsearch.k8s.elastic.co
@@ -103,3 +110,4 @@ Elasticsearch:
       data pod: >-
         item.metadata.labels | dict2items | selectattr('key', 'match', 'elasticsearch.k8s.elastic.co/node-data')
         | selectattr('value', 'eq', 'true') | list | length > 0
+    majorities: [master]

@@ -53,11 +53,13 @@ fn make_members(label: &str, nodes: &[&str]) -> Vec<Json> {
     nodes.iter().map(make_member).collect()
 }
 
+/// The last node has the primary.
 fn make_postgres(nodes: &[&str], target: &str) -> ApplicationData {
     let status =
         json!({ "readyInstances": nodes.len(), "currentPrimary": "db-1", "targetPrimary": target });
     let cluster = json!({ "spec": { "instances": 3 }, "status": status });
-    let pods = make_members("cnpg.io/cluster", nodes);
+    let mut pods = make_members("cnpg.io/cluster", nodes);
+    pods[nodes.len() - 1]["metadata"]["labels"]["cnpg.io/instanceRole"] = json!("primary");
     judge_objects("CloudNativePG", cluster, &pods, &[])
 }
 
@@ -184,7 +186,7 @@ fn a_switchover_or_a_missing_instance_is_worse() {
 }
 
 #[test]
-fn elasticsearch_may_not_get_worse_than_its_start() {
+fn elasticsearch_must_be_green_whatever_its_start() {
     let make_cluster = |health: &str| {
         let pods = make_members("elasticsearch.k8s.elastic.co/cluster-name", &["a", "b"]);
         let spec = json!({ "nodeSets": [{ "count": 1 }, { "count": 1 }] });
@@ -193,13 +195,17 @@ fn elasticsearch_may_not_get_worse_than_its_start() {
     };
     assert_eq!(find_set(&make_cluster("green")).wanted, Some(2));
     assert!(is_worse(&make_cluster("yellow"), &make_cluster("green")));
-    assert!(!is_worse(&make_cluster("yellow"), &make_cluster("yellow")));
+    assert!(is_worse(&make_cluster("yellow"), &make_cluster("yellow")));
+    assert!(!is_worse(&make_cluster("green"), &make_cluster("yellow")));
     assert!(is_worse(&make_cluster("red"), &make_cluster("yellow")));
 }
 
 #[test]
 fn a_member_of_sharded_data_is_never_spare() {
-    let pods = make_members("strimzi.io/cluster", &["a", "b"]);
+    let mut pods = make_members("strimzi.io/cluster", &["a", "b", "c"]);
+    for (pod, name) in pods.iter_mut().zip(["kafka", "kafka", "kafka-exporter"]) {
+        pod["metadata"]["labels"]["strimzi.io/name"] = json!(format!("db-{name}"));
+    }
     let kafka = judge_objects("Strimzi", json!({}), &pods, &[]);
     assert!(
         kafka
@@ -222,13 +228,47 @@ fn a_member_of_sharded_data_is_never_spare() {
 }
 
 #[test]
+fn a_replica_that_may_lag_does_not_stand_for_its_primary() {
+    let data = make_postgres(&["a", "b", "c"], "db-1");
+
+    assert!(
+        data.find_spare_copy("default/c", &make_disks("c"))
+            .is_none()
+    );
+    assert_eq!(data.list_last_copies(&make_disks("c")), ["default/db"]);
+    assert!(data.list_last_copies(&make_disks("a")).is_empty());
+}
+
+#[test]
+fn monitors_need_a_majority() {
+    let ceph = json!({ "status": { "ceph": { "health": "HEALTH_OK", "lastChecked": "noon" } } });
+    let describe = |nodes: &[&str]| {
+        let mut pods = make_members("app", nodes);
+        for pod in &mut pods {
+            pod["metadata"]["labels"]["app"] = json!("rook-ceph-mon");
+        }
+        let data = judge_objects("Rook", ceph.clone(), &pods, &[]);
+        data.describe_outages(&["a"]).remove(0)
+    };
+
+    assert_eq!(
+        describe(&["a", "b", "c"]),
+        "default/db: 3 members, 2 while a is down"
+    );
+    assert_eq!(
+        describe(&["a", "b", "dead"]),
+        "DOWNTIME: default/db: 2 of 3 members, no majority of monitors while a is down"
+    );
+}
+
+#[test]
 fn a_member_of_another_role_is_no_survivor() {
     let ceph = json!({ "status": { "ceph": { "health": "HEALTH_OK", "lastChecked": "noon" } } });
     let elastic = json!({ "status": { "health": "green" } });
     let kafka = |is_broker: bool| {
         json!({
             "strimzi.io/cluster": "db",
-            "strimzi.io/component-type": "kafka",
+            "strimzi.io/name": "db-kafka",
             "strimzi.io/broker-role": is_broker.to_string(),
             "strimzi.io/controller-role": (!is_broker).to_string(),
         })
@@ -255,8 +295,8 @@ fn a_member_of_another_role_is_no_survivor() {
             "data pod",
         ),
     ] {
-        let mut pods = make_members("app", &["a", "b", "c"]);
-        for (pod, labels) in pods.iter_mut().zip([&only, &others, &others]) {
+        let mut pods = make_members("app", &["a", "b", "c", "d"]);
+        for (pod, labels) in pods.iter_mut().zip([&only, &others, &others, &others]) {
             pod["metadata"]["labels"] = labels.clone();
         }
         let data = judge_objects(system, object, &pods, &[]);
@@ -265,7 +305,7 @@ fn a_member_of_another_role_is_no_survivor() {
         assert!(data.list_last_copies(&make_disks("b")).is_empty());
         assert_eq!(
             data.describe_outages(&["a", "b"])[0],
-            format!("DOWNTIME: default/db: 3 members, no {role} while a is down")
+            format!("DOWNTIME: default/db: 4 members, no {role} while a is down")
         );
     }
 }
@@ -299,6 +339,7 @@ fn a_drained_node_still_has_the_data_of_its_pinned_pod() {
 fn a_pod_that_only_has_the_labels_is_no_copy() {
     let list_last = |field: &str, value: Json| {
         let mut pods = make_members("cnpg.io/cluster", &["a", "b"]);
+        pods[1]["metadata"]["labels"]["role"] = json!("primary");
         pods[1]["metadata"][field] = value;
         let data = judge_objects("CloudNativePG", json!({}), &pods, &[]);
         data.list_last_copies(&make_disks("a")).len()
