@@ -59,27 +59,24 @@ impl KubeError {
     /// Returns true if another API server would give the same answer, so that a retry is useless.
     pub fn is_final(&self) -> bool {
         match self {
-            // An API server answers 503 if it has lost etcd or is about to stop. With
-            // --shutdown-send-retry-after, it reports its shutdown with 429.
-            Self::Api { status, .. } => {
-                status.code != 503
-                    && !status.message.contains("apiserver is shutting down")
-                    && !self.is_passing_etcd_fault()
-            }
+            // An API server answers 503 if it has lost etcd or is about to stop.
+            Self::Api { status, .. } => status.code != 503 && !self.is_busy(),
             Self::Config(_) | Self::Refused(_) => true,
             _ => false,
         }
     }
 
-    /// Returns true if etcd has rejected the request for a reason that passes in a moment: it went
-    /// to a learner, or the members were electing a leader.
-    pub(super) fn is_passing_etcd_fault(&self) -> bool {
+    /// Returns true if the request was rejected for a reason that passes in a moment. An API server
+    /// answers 429 while its cache fills, under load, and when it shuts down. etcd rejects a request
+    /// that went to a learner, or came while the members were electing a leader.
+    pub(super) fn is_busy(&self) -> bool {
         let texts = [
+            "apiserver is shutting down",
             "not supported for learner",
             "etcdserver: leader changed",
             "etcdserver: no leader",
         ];
-        matches!(self, Self::Api { status, .. } if texts.iter().any(|text| status.message.contains(text)))
+        matches!(self, Self::Api { status, .. } if status.code == 429 || texts.iter().any(|text| status.message.contains(text)))
     }
 
     /// Returns the HTTP status code of the response, or 0 if the error has none.

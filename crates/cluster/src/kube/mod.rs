@@ -280,7 +280,7 @@ impl KubeClient {
                 return Err(error);
             }
 
-            if error.is_passing_etcd_fault() && begin.elapsed() < CALL_LIMIT {
+            if error.is_busy() && begin.elapsed() < CALL_LIMIT {
                 tokio::time::sleep(PAUSE).await;
             } else {
                 tries -= 1;

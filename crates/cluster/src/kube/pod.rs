@@ -200,11 +200,20 @@ impl KubeClient {
         };
 
         let what = format!("evict {namespace}/{name}");
-        match self.call(&what, || api.evict(name, &params)).await {
-            Ok(_) => Ok(EvictionResult::Yes),
-            Err(KubeError::Api { status, .. })
-                if is_eviction_blocked(status.code, &status.message) =>
-            {
+        // A budget's 429 is an answer, and is not repeated like that of a busy API server.
+        let ask = || async {
+            match api.evict(name, &params).await {
+                Err(kube::Error::Api(status))
+                    if is_eviction_blocked(status.code, &status.message) =>
+                {
+                    Ok(Some(status))
+                }
+                answer => answer.map(|_| None),
+            }
+        };
+        match self.call(&what, ask).await {
+            Ok(None) => Ok(EvictionResult::Yes),
+            Ok(Some(status)) => {
                 let causes = status.details.iter().flat_map(|d| &d.causes);
                 let why: Vec<&str> = causes.map(|c| c.message.as_str()).collect();
                 Ok(EvictionResult::NotNow(match why.as_slice() {
@@ -290,7 +299,7 @@ pub fn pod_is_ready(pod: &Pod) -> bool {
 /// that the pod has just changed. A pod with two PDBs gives 500. A webhook may deny with any code,
 /// as Strimzi's Drain Cleaner does while it moves the pod itself.
 fn is_eviction_blocked(code: u16, message: &str) -> bool {
-    matches!(code, 409 | 429)
+    matches!(code, 409 | 429) && !message.contains("apiserver is shutting down")
         || code == 500 && message.contains("PodDisruptionBudget")
         || message.starts_with("admission webhook ") && message.contains("denied the request")
 }
@@ -335,6 +344,37 @@ mod tests {
         assert!(is_eviction_blocked(500, denial));
         assert!(is_eviction_blocked(400, denial));
         assert!(!is_eviction_blocked(403, "pods is forbidden"));
+    }
+
+    /// The server is a stand-in for one whose cache still fills.
+    #[tokio::test]
+    async fn a_list_is_asked_again_while_the_server_is_busy() {
+        let mut tries = 0;
+        let server = tower::service_fn(move |_: Request<Body>| {
+            tries += 1;
+            let (code, body) = if tries < 4 {
+                (
+                    429,
+                    r#"{"kind": "Status", "status": "Failure", "code": 429, "message": "storage is (re)initializing"}"#,
+                )
+            } else {
+                (200, r#"{"kind": "PodList", "metadata": {}, "items": []}"#)
+            };
+            let answer = Response::builder()
+                .status(code)
+                .body(Body::from(body.as_bytes().to_vec()));
+            std::future::ready(answer)
+        });
+        let kube = KubeClient {
+            client: Client::new(server, "default"),
+            dialer: None,
+            config: None,
+            authorities: Vec::new().into(),
+        };
+
+        let pods = kube.pods_on("node1", "").await.expect("an answer");
+
+        assert!(pods.use_to_refuse_or_wait().is_empty());
     }
 
     /// KubeKey drains with `--disable-eviction`, which deletes pods without regard to their PDBs.
