@@ -79,6 +79,10 @@ pub async fn find_fault(
     if let Some(spec) = &mut successor.spec {
         spec.node_name = None;
         spec.ephemeral_containers = None;
+        // Admission sets these from today's classes, and rejects a pod that brings other values.
+        spec.priority = None;
+        spec.preemption_policy = None;
+        spec.overhead = None;
     }
 
     match kube.admit_pod(&successor).await {

@@ -181,6 +181,21 @@ fn a_fault_that_sleeps_stops_the_upgrade_at_the_first_node() {
     );
     cluster.apply(SHOP);
 
+    // The running pods have the priority from before this default.
+    cluster.kubectl(&[
+        "create",
+        "priorityclass",
+        "usual",
+        "--value=5",
+        "--global-default",
+    ]);
+    run(
+        lab,
+        &format!("upgrade --to {NEW} --plan --skip-check=backup"),
+    )
+    .says(0, &[]);
+    cluster.kubectl(&["delete", "priorityclass", "usual"]);
+
     cluster.apply(DEAD_WEBHOOK);
     upgrade(40).says(
         5,
