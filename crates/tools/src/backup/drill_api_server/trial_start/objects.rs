@@ -110,8 +110,16 @@ fn find_users(
         && object["type"] == "helm.sh/release.v1"
         && metadata["labels"]["status"] == "deployed"
     {
-        let kinds = list_helm_kinds(object).unwrap_or_default().into_iter();
-        let kinds = kinds.filter(|(version, kind)| is_gone(version, kind));
+        let Some(kinds) = list_helm_kinds(object) else {
+            users.push(format!(
+                "the Helm release {name} may have one: it is damaged, or larger than {} MiB",
+                MAX_RELEASE_BYTES >> 20
+            ));
+            return users;
+        };
+        let kinds = kinds
+            .into_iter()
+            .filter(|(version, kind)| is_gone(version, kind));
         users
             .extend(kinds.map(|(version, kind)| {
                 format!("{version} {kind}: the Helm release {name} has it")
@@ -190,5 +198,10 @@ mod tests {
             find_users(&budgets("v1"), &secret, &[&budgets("policy/v1beta1")]),
             ["policy/v1beta1 PodDisruptionBudget: the Helm release web.v1 has it"]
         );
+
+        let mut unreadable = secret;
+        unreadable["data"]["release"] = json!("");
+        let users = find_users(&budgets("v1"), &unreadable, &[&budgets("policy/v1beta1")]);
+        assert!(users.concat().contains("web.v1 may have one"), "{users:?}");
     }
 }
