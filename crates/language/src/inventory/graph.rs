@@ -35,6 +35,8 @@ pub struct InventoryHost {
 pub struct InventoryGraph {
     pub groups: IndexMap<InventoryName, InventoryGroup>,
     pub hosts: IndexMap<HostName, InventoryHost>,
+    /// The groups that each host was put into, so that no question about it visits all groups.
+    joined: HashMap<HostName, Vec<InventoryName>>,
 }
 
 impl Default for InventoryGraph {
@@ -42,6 +44,7 @@ impl Default for InventoryGraph {
         let mut graph = Self {
             groups: IndexMap::new(),
             hosts: IndexMap::new(),
+            joined: HashMap::new(),
         };
         graph.add_group("all");
         graph.add_group("ungrouped");
@@ -75,8 +78,15 @@ impl InventoryGraph {
                 name
             }
         };
-        if let Some(group) = self.groups.get_mut(group) {
-            group.hosts.insert(name);
+        self.join_group(name, group);
+    }
+
+    /// Puts a host into a group, if that exists.
+    pub fn join_group(&mut self, host: HostName, group: &str) {
+        if let Some((_, name, group)) = self.groups.get_full_mut(group)
+            && group.hosts.insert(Arc::clone(&host))
+        {
+            self.joined.entry(host).or_default().push(Arc::clone(name));
         }
     }
 
@@ -194,7 +204,9 @@ impl InventoryGraph {
             .collect();
         if let Some(ungrouped) = self.groups.get_mut("ungrouped") {
             ungrouped.hosts.retain(|name| !grouped.contains(name));
-            ungrouped.hosts.extend(loose);
+        }
+        for host in loose {
+            self.join_group(host, "ungrouped");
         }
     }
 
@@ -233,12 +245,10 @@ impl InventoryGraph {
 
     /// Groups that a host is in, directly or through their children, `all` included.
     pub fn groups_of(&self, host: &str) -> IndexSet<InventoryName> {
-        let mut found: IndexSet<InventoryName> = self
-            .groups
-            .iter()
-            .filter(|(_, group)| group.hosts.contains(host))
-            .map(|(name, _)| Arc::clone(name))
-            .collect();
+        let joined = self.joined.get(host).into_iter().flatten();
+        // A host leaves `ungrouped` when it joins another group.
+        let is_member = |name: &&InventoryName| self.groups[*name].hosts.contains(host);
+        let mut found: IndexSet<InventoryName> = joined.filter(is_member).cloned().collect();
         let mut next = 0;
         while let Some(name) = found.get_index(next).cloned() {
             if let Some(group) = self.groups.get(&name) {

@@ -527,11 +527,7 @@ impl Inventory {
         match place {
             Some(place) => self.edit_graph().add_host(host, group, &place),
             // The implicit localhost joins without being in the inventory.
-            None => {
-                if let Some(group) = self.edit_graph().groups.get_mut(group) {
-                    group.hosts.insert(Arc::from(host));
-                }
-            }
+            None => self.edit_graph().join_group(Arc::from(host), group),
         }
         self.reconcile_after_change()?;
         Ok(!before)
