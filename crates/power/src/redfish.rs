@@ -7,11 +7,12 @@ use crate::{CloudError, PowerControl, PowerState};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures::future::BoxFuture;
 use kopsrun_safe_types::secret::Secret;
-use reqwest::header::{AUTHORIZATION, HeaderMap};
+use reqwest::header::{AUTHORIZATION, HeaderMap, LOCATION};
 use reqwest::{Method, Url};
 use serde_json::{Value, json};
 
 const SYSTEMS: &str = "/redfish/v1/Systems";
+const MAX_REDIRECTS: u32 = 3;
 
 pub(crate) struct RedfishClient {
     /// Of the BMC, or of one of its systems.
@@ -52,23 +53,35 @@ impl RedfishClient {
 
     /// `path` may come from the BMC, so it can't lead to another server.
     async fn send(&self, path: &str, body: Option<Value>) -> Result<CloudResponse, CloudError> {
-        let mut url = self.url.clone();
-        url.set_path(path);
         let method = if body.is_some() {
             Method::POST
         } else {
             Method::GET
         };
-        let request = CloudRequest {
+        let mut request = CloudRequest {
             method,
-            url,
+            url: self.url.clone(),
             headers: self.headers.clone(),
             body,
         };
-        self.http
-            .send(&request)
-            .await
-            .map_err(|error| error.without_secrets(&self.secrets))
+        request.url.set_path(path);
+
+        let mut redirects = 0;
+        loop {
+            let answer = self.http.send(&request).await;
+            let answer = answer.map_err(|error| error.without_secrets(&self.secrets))?;
+            if !answer.status.is_redirection() {
+                return Ok(answer);
+            }
+            // HPE's iLO 4 redirects to the path with a slash at its end.
+            let location = answer.headers.get(LOCATION);
+            let target = location.and_then(|text| request.url.join(text.to_str().ok()?).ok());
+            redirects += 1;
+            match target {
+                Some(target) if redirects <= MAX_REDIRECTS => request.url.set_path(target.path()),
+                _ => return Err(answer.unexpected_answer("its redirects lead nowhere")),
+            }
+        }
     }
 
     /// Of several systems none is chosen by its UUID: a kubelet could report that of another machine.

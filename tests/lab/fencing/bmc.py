@@ -4,7 +4,7 @@ bmc.py LAB_PROGRAM PASSWORD HOST=UUID...
 
 It works in the current directory, with LAB in its environment, and ends with its standard input. Redfish is at https://127.0.0.1:8443,
 with the CA in bmc.pem. IPMI for nodeN is at the UDP port 9000 + N. The user is ops.
-While the file HOST.stuck exists, Redfish accepts a request and changes nothing.
+While the file HOST.stuck exists, Redfish accepts a request and changes nothing. Like iLO 4, it redirects a path without a slash at its end.
 """
 
 import json
@@ -56,6 +56,12 @@ class PowerSwitch(BaseHTTPRequestHandler):
         subprocess.run(["./chassis", system["name"], "set", "power", str(int(system["power_state"] == "On"))], check=True)
         self.send_response(204)
         self.end_headers()
+
+
+@app.before_request
+def redirect_like_ilo():
+    path = flask.request.path
+    return None if path.endswith("/") else flask.redirect(f"{path}/", 308)
 
 
 @app.before_request

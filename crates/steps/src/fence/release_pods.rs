@@ -15,8 +15,9 @@ use std::time::Duration;
 
 const EFFECT: &str = "NoExecute";
 const VALUE: &str = "nodeshutdown";
-/// The time that a CSI driver may take to detach volumes.
-const DETACH_LIMIT: Duration = Duration::from_secs(180);
+/// The time that a CSI driver may take to detach volumes. Before 1.26, Kubernetes ignores the taint, and
+/// asks the driver only after six minutes.
+const DETACH_LIMIT: Duration = Duration::from_mins(9);
 
 pub struct FencedNode {
     pub cx: RunContext,
