@@ -6,6 +6,8 @@ use constcat::concat;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use std::collections::BTreeSet;
 
+const OPAQUE: [&str; 2] = ["one content", "another content"];
+
 /// Describes how each of the two contents differs, in words that are safe to print. Returns `None`
 /// if they are equivalent. `names` maps the first node to the second.
 pub fn compare_contents(
@@ -16,14 +18,15 @@ pub fn compare_contents(
         return None;
     }
 
-    let opaque = Some(["one content", "another content"].map(str::to_owned));
+    let opaque = Some(OPAQUE.map(str::to_owned));
     let (Ok(text), Ok(other)) = (str::from_utf8(here), str::from_utf8(there)) else {
         return opaque;
     };
     if is_pem(text) && is_pem(other) {
         // Each node has its own leaf certificates and keys, but all have the same CAs.
         let is_ca = |bytes| IssuedCertificate::read(bytes).is_some_and(|issued| issued.ca);
-        return if is_ca(here) || is_ca(there) {
+        let count_blocks = |text: &str| text.matches("-----BEGIN ").count();
+        return if is_ca(here) || is_ca(there) || count_blocks(text) != count_blocks(other) {
             opaque
         } else {
             None
@@ -79,6 +82,28 @@ pub fn compare_contents(
             shown.join(", ")
         }
     }))
+}
+
+/// Like [`compare_contents`]. A file of certificates that a node trusts must be the same on both,
+/// whatever these say of themselves.
+pub fn compare_file(
+    path: &str,
+    contents: [&[u8]; 2],
+    names: &HostSubstitution,
+) -> Option<[String; 2]> {
+    let (directory, name) = path.rsplit_once('/').unwrap_or_default();
+    // Runtimes take a registry's `.crt` for its CA, and a `.cert` for the node's own certificate.
+    let is_trusted = name.starts_with("ca.")
+        || directory.contains("/certs.d/")
+            && name.rsplit('.').next() == Some("crt")
+            && !name.starts_with("client")
+        || ["ca-certificates", "ca-trust"]
+            .iter()
+            .any(|store| directory.contains(store));
+    if is_trusted && contents[0] != contents[1] {
+        return Some(OPAQUE.map(str::to_owned));
+    }
+    compare_contents(contents, names)
 }
 
 /// Returns all text of a file that any parser may give a meaning to, split before each flag and
@@ -304,16 +329,17 @@ fn is_pem(text: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn compare_texts(one: &str, two: &str) -> Option<[String; 2]> {
+    fn map_names() -> HostSubstitution {
         let [from, to] = [1, 2].map(|n| NodeNames {
             name: format!("w{n}"),
             address: format!("10.0.0.{n}"),
             second_address: String::new(),
         });
-        compare_contents(
-            [one.as_bytes(), two.as_bytes()],
-            &HostSubstitution { from, to },
-        )
+        HostSubstitution { from, to }
+    }
+
+    fn compare_texts(one: &str, two: &str) -> Option<[String; 2]> {
+        compare_contents([one.as_bytes(), two.as_bytes()], &map_names())
     }
 
     #[test]
@@ -334,6 +360,19 @@ mod tests {
         ] {
             assert_eq!(compare_texts(one, two), None);
         }
+    }
+
+    #[test]
+    fn no_certificate_is_added_or_trusted_unseen() {
+        let [one, two] = ["AAAA", "BBBB"].map(|body| {
+            format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n")
+        });
+        assert_eq!(compare_texts(&one, &two), None);
+        assert!(compare_texts(&one, &format!("{one}{two}")).is_some());
+
+        let compare = |path| compare_file(path, [one.as_bytes(), two.as_bytes()], &map_names());
+        assert_eq!(compare("/etc/containerd/certs.d/hub/client.cert"), None);
+        assert!(compare("/etc/containerd/certs.d/hub/hub.crt").is_some());
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! New nodes are copies of a template node, so tampering with it would spread. Its programs, its
 //! settings and the CA that its kubelet trusts are confirmed only if another node has the same.
 
-use super::compare_files::compare_contents;
+use super::compare_files::compare_file;
 use super::node_system::NodeSystem;
 use super::settings_summary::SettingsSummary;
 use super::template_node::TemplateNode;
@@ -196,9 +196,12 @@ impl NodeSoftware<'_> {
                 Some(other_file) => {
                     let rights = [file, other_file].map(|file| file.rights().join(" "));
                     let rights = (rights[0] != rights[1] && !is_of_pki(path)).then_some(rights);
-                    if let Some([one, two]) =
-                        compare_contents([file.bytes.expose(), other_file.bytes.expose()], &names)
-                            .or(rights)
+                    if let Some([one, two]) = compare_file(
+                        path,
+                        [file.bytes.expose(), other_file.bytes.expose()],
+                        &names,
+                    )
+                    .or(rights)
                     {
                         add(path, [&one, &two]);
                     }
