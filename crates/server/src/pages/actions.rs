@@ -19,7 +19,6 @@ fn unknown() -> ApiError {
 fn show_result(started: StartedRun, query: &str, back: &str, page: &PageRequest) -> Response {
     match started.run {
         Some(run) => Redirect::to(&format!("/runs/{run}{query}")).into_response(),
-        // Small changes have no record.
         None if started.exit_code == Some(0) => Redirect::to(back).into_response(),
         None => {
             let why = match started.exit_code {
@@ -58,7 +57,12 @@ pub(super) async fn start(
             let node = values
                 .get("node")
                 .map(|node| format!("/nodes/{}", node.trim()));
-            show_result(started, &query, node.as_deref().unwrap_or("/"), &page)
+            let back = node.as_deref().unwrap_or("/");
+            // These have a record only once they have succeeded, and it shows nothing more.
+            if ["cordon", "uncordon"].contains(&name.as_str()) && started.run.is_some() {
+                return Redirect::to(back).into_response();
+            }
+            show_result(started, &query, back, &page)
         }
         Err(why) => page.render_error(why),
     }
