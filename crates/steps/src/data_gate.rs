@@ -198,7 +198,8 @@ impl RebuildWatch<'_> {
                 let first = self.first_checks.entry(key.clone());
                 first.or_insert_with(|| time.clone()) == time
             });
-            let reason = if set.is_worse_than(self.baseline.data.sets.get(key)) {
+            let before = self.baseline.data.sets.get(key);
+            let reason = if set.is_worse_than(before) || set.has_unknown_shards() {
                 set.describe()
             } else if is_stale && !matches!(self.awaited, AwaitedData::StillOnNodes(_)) {
                 format!("{} has not checked {} again", set.system, set.name)
@@ -374,12 +375,18 @@ pub async fn wait_for_prometheus(
         .await
 }
 
-/// Refuses if the loss of these disks would destroy a last copy, or if that is unknown.
+/// Refuses if the loss of these disks would destroy a last copy or a majority, or if that is unknown.
 pub(crate) fn refuse_last_copies(
     data: &ApplicationData,
     disks: &NodeDisks,
 ) -> Result<(), OperationError> {
     let node = list_some(&disks.nodes);
+    let minorities = list_some(data.list_lost_majorities(disks));
+    if !minorities.is_empty() {
+        return Err(OperationError::new(format!("without {node}, {minorities}"))
+            .hint("first repair the members that have failed, or add one on another node"));
+    }
+
     let last = list_some(data.list_last_copies(disks));
     if !last.is_empty() {
         return Err(OperationError::new(format!(
@@ -495,6 +502,17 @@ mod tests {
         assert_eq!(count(AwaitedData::OnNodes(&["b"])), 1);
         assert_eq!(count(AwaitedData::OnNodes(&["a", "other"])), 0);
         assert_eq!(count(AwaitedData::Touched), 0);
+    }
+
+    #[test]
+    fn degraded_shards_hold_up_a_node_whatever_their_start() {
+        let mut data = make_data("", None);
+        for set in data.sets.values_mut() {
+            (set.is_sharded, set.is_safe) = (true, false);
+        }
+        let mut watch = begin_watch(AwaitedData::OnNodes(&["b"]));
+        watch.baseline.data = data.clone();
+        assert_eq!(watch.list_holdups(&data).len(), 1);
     }
 
     #[test]

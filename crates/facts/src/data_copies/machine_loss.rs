@@ -1,6 +1,6 @@
 //! Says what the loss of machines would do to the applications' data, for any number of cases.
 
-use super::{ApplicationData, NodeDisks};
+use super::{ApplicationData, MAY_LAG, NodeDisks};
 use crate::volumes::LocalVolume;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,8 +73,11 @@ impl<'a> DataPlacement<'a> {
             }
             let all = set.wanted.unwrap_or(set.copies.len()).max(left);
             let unit = if set.is_sharded { " members" } else { "" };
-            loss.reduced
-                .push(format!("{} keeps {left} of {all}{unit}", set.name));
+            let mut text = format!("{} keeps {left} of {all}{unit}", set.name);
+            if !set.has_current_copy_beside(&disks) {
+                text.push_str(MAY_LAG);
+            }
+            loss.reduced.push(text);
         }
         loss
     }

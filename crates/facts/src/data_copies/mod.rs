@@ -18,6 +18,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+/// The end of a note on copies of which none is known to be current.
+const MAY_LAG: &str = ", maybe without the latest writes";
+
 /// One copy of a data set or, if the set is sharded, one of its members.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataCopy {
@@ -111,16 +114,21 @@ impl NodeDisks {
 struct SetRemainder<'a> {
     /// The number of healthy copies. It is 0 if a role is missing, because the rest is of no use then.
     count: usize,
-    missing_role: Option<&'a String>,
-    /// True if members of that role are left, but too few.
-    is_minority: bool,
+    missing_role: Option<MissingRole<'a>>,
+}
+
+/// A role that too few members are left for.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum MissingRole<'a> {
+    NoMember(&'a str),
+    NoMajority(&'a str),
 }
 
 impl fmt::Display for SetRemainder<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.missing_role {
-            Some(role) if self.is_minority => write!(f, "no majority of {role}s"),
-            Some(role) => write!(f, "no {role}"),
+            Some(MissingRole::NoMember(role)) => write!(f, "no {role}"),
+            Some(MissingRole::NoMajority(role)) => write!(f, "no majority of {role}s"),
             None => write!(f, "{}", self.count),
         }
     }
@@ -164,19 +172,21 @@ impl DataSet {
             }
         }
 
-        let count_kept = |role: &String| {
+        let missing_role = gone_roles.into_iter().filter_map(|role| {
+            let members = self.copies.iter().filter(|copy| copy.roles.contains(role));
             let kept = healthy.iter().filter(|copy| copy.roles.contains(role));
-            kept.count()
-        };
-        let missing_role = gone_roles.into_iter().find(|role: &&String| {
-            let members = self.copies.iter().filter(|copy| copy.roles.contains(*role));
-            let kept = count_kept(role);
-            kept == 0 || self.majorities.contains(*role) && kept * 2 <= members.count()
+            match kept.count() {
+                0 => Some(MissingRole::NoMember(role)),
+                kept if self.majorities.contains(role) && kept * 2 <= members.count() => {
+                    Some(MissingRole::NoMajority(role))
+                }
+                _ => None,
+            }
         });
+        let missing_role = missing_role.min();
         SetRemainder {
             count: missing_role.map_or(healthy.len(), |_| 0),
             missing_role,
-            is_minority: missing_role.is_some_and(|role| count_kept(role) > 0),
         }
     }
 
@@ -194,16 +204,20 @@ impl DataSet {
         survivors == 0 || self.is_sharded && !self.is_safe
     }
 
+    /// Returns true if a healthy copy beside these disks is known to have the latest writes.
+    fn has_current_copy_beside(&self, disks: &NodeDisks) -> bool {
+        let mut others = self.copies.iter().filter(|copy| !copy.is_stored_on(disks));
+        others.any(|copy| copy.is_healthy && !copy.may_lag)
+    }
+
     /// Returns true if no copy beside these disks is known to have all data.
     fn needs_disks(&self, disks: &NodeDisks) -> bool {
-        let mut others = self.copies.iter().filter(|copy| !copy.is_stored_on(disks));
-        self.may_be_lost(self.find_survivors(disks).count)
-            || !others.any(|copy| copy.is_healthy && !copy.may_lag)
+        self.may_be_lost(self.find_survivors(disks).count) || !self.has_current_copy_beside(disks)
     }
 
     /// Returns true if any member may have the last copy of a shard, and the set doesn't show which.
     /// Nothing would tell when it has recovered from the outage of one more.
-    fn has_unknown_shards(&self) -> bool {
+    pub fn has_unknown_shards(&self) -> bool {
         self.is_sharded && !self.is_safe && self.copies.len() > 1
     }
 
@@ -213,7 +227,7 @@ impl DataSet {
         self.is_safe && self.warnings.is_empty() && self.count_healthy() >= wanted
     }
 
-    /// Returns true if the set is less safe than `before`, or may be. One that is new must be complete.
+    /// Returns true if the set is less safe than `before`. One that is new must be complete.
     pub fn is_worse_than(&self, before: Option<&Self>) -> bool {
         let Some(before) = before else {
             return !self.is_complete();
@@ -224,7 +238,6 @@ impl DataSet {
             .min(self.wanted.unwrap_or(usize::MAX));
         self.count_healthy() < needed
             || before.is_safe && !self.is_safe
-            || self.has_unknown_shards()
             || !self.warnings.is_subset(&before.warnings)
     }
 
@@ -300,11 +313,12 @@ impl ApplicationData {
                 return None;
             }
             let left = set.find_survivors(disks);
-            let impact = (left.count == 0).then_some(PlanImpact::Lost);
-            Some((
-                impact,
-                format!("{left} without {}", list_some(&disks.nodes)),
-            ))
+            let impact = set.needs_disks(disks).then_some(PlanImpact::Lost);
+            let mut fate = format!("{left} without {}", list_some(&disks.nodes));
+            if left.count > 0 && !set.has_current_copy_beside(disks) {
+                fate.push_str(MAY_LAG);
+            }
+            Some((impact, fate))
         })
     }
 
@@ -370,6 +384,17 @@ impl ApplicationData {
         let stored = self.sets.values().filter(|set| set.is_stored_on(disks));
         let last = stored.filter(|set| set.needs_disks(disks));
         last.map(|set| set.name.as_str()).collect()
+    }
+
+    /// Returns a text such as `shop/db has no majority of monitors` for each set that would lack
+    /// one without these disks.
+    pub fn list_lost_majorities(&self, disks: &NodeDisks) -> Vec<String> {
+        let describe = |set: &DataSet| {
+            let left = set.find_survivors(disks);
+            matches!(left.missing_role, Some(MissingRole::NoMajority(_)))
+                .then(|| format!("{} has {left}", set.name))
+        };
+        self.sets.values().filter_map(describe).collect()
     }
 
     /// Returns the set that has a copy in this claim and a whole, healthy one beside these disks.

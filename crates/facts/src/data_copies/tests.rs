@@ -195,9 +195,11 @@ fn elasticsearch_must_be_green_whatever_its_start() {
     };
     assert_eq!(find_set(&make_cluster("green")).wanted, Some(2));
     assert!(is_worse(&make_cluster("yellow"), &make_cluster("green")));
-    assert!(is_worse(&make_cluster("yellow"), &make_cluster("yellow")));
     assert!(!is_worse(&make_cluster("green"), &make_cluster("yellow")));
-    assert!(is_worse(&make_cluster("red"), &make_cluster("yellow")));
+    for (health, is_awaited) in [("green", false), ("yellow", true), ("red", true)] {
+        let data = make_cluster(health);
+        assert_eq!(find_set(&data).has_unknown_shards(), is_awaited);
+    }
 }
 
 #[test]
@@ -237,19 +239,23 @@ fn a_replica_that_may_lag_does_not_stand_for_its_primary() {
     );
     assert_eq!(data.list_last_copies(&make_disks("c")), ["default/db"]);
     assert!(data.list_last_copies(&make_disks("a")).is_empty());
+    assert_eq!(
+        data.describe_removal(&make_disks("c"))[0],
+        "LOST: default/db: 3 copies, 2 without c, maybe without the latest writes"
+    );
 }
 
 #[test]
 fn monitors_need_a_majority() {
     let ceph = json!({ "status": { "ceph": { "health": "HEALTH_OK", "lastChecked": "noon" } } });
-    let describe = |nodes: &[&str]| {
+    let make_monitors = |nodes: &[&str]| {
         let mut pods = make_members("app", nodes);
         for pod in &mut pods {
             pod["metadata"]["labels"]["app"] = json!("rook-ceph-mon");
         }
-        let data = judge_objects("Rook", ceph.clone(), &pods, &[]);
-        data.describe_outages(&["a"]).remove(0)
+        judge_objects("Rook", ceph.clone(), &pods, &[])
     };
+    let describe = |nodes| make_monitors(nodes).describe_outages(&["a"]).remove(0);
 
     assert_eq!(
         describe(&["a", "b", "c"]),
@@ -258,6 +264,10 @@ fn monitors_need_a_majority() {
     assert_eq!(
         describe(&["a", "b", "dead"]),
         "DOWNTIME: default/db: 2 of 3 members, no majority of monitors while a is down"
+    );
+    assert_eq!(
+        make_monitors(&["a", "b", "dead"]).list_lost_majorities(&make_disks("a")),
+        ["default/db has no majority of monitors"]
     );
 }
 
@@ -383,6 +393,10 @@ fn the_loss_of_machines_names_what_is_left_and_what_is_lost() {
     assert_eq!(one.reduced, ["default/db keeps 2 of 3"]);
     assert_eq!(one.lost, ["default/logs".to_owned()].into());
     let all = ["a", "b", "c"];
+    assert_eq!(
+        predict(&all, &["c"]).reduced,
+        ["default/db keeps 2 of 3, maybe without the latest writes"]
+    );
     assert_eq!(predict(&all, &all).lost, ["default/db".to_owned()].into());
     assert_eq!(
         predict(&[], &all),
