@@ -94,7 +94,7 @@ pub async fn find_fault(
         {
             Ok(None)
         }
-        Err(KubeError::Api { status, .. }) if status.code != 503 => {
+        Err(KubeError::Api { status, .. }) if !matches!(status.code, 429 | 503) => {
             Ok(Some(AdmissionFault::Rejected {
                 is_webhook_down: status.message.contains("failed calling webhook"),
                 message: status.message.clone(),

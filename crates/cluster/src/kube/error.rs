@@ -60,23 +60,28 @@ impl KubeError {
     pub fn is_final(&self) -> bool {
         match self {
             // An API server answers 503 if it has lost etcd or is about to stop.
-            Self::Api { status, .. } => status.code != 503 && !self.is_busy(),
+            Self::Api { status, .. } => {
+                status.code != 503 && !is_shutting_down(&status.message) && !self.is_busy()
+            }
             Self::Config(_) | Self::Refused(_) => true,
             _ => false,
         }
     }
 
     /// Returns true if the request was rejected for a reason that passes in a moment. An API server
-    /// answers 429 while its cache fills, under load, and when it shuts down. etcd rejects a request
-    /// that went to a learner, or came while the members were electing a leader.
+    /// answers 429 while its cache fills, and under load. etcd rejects a request that went to a
+    /// learner, or came while the members were electing a leader.
     pub(super) fn is_busy(&self) -> bool {
         let texts = [
-            "apiserver is shutting down",
             "not supported for learner",
             "etcdserver: leader changed",
             "etcdserver: no leader",
         ];
-        matches!(self, Self::Api { status, .. } if status.code == 429 || texts.iter().any(|text| status.message.contains(text)))
+        let Self::Api { status, .. } = self else {
+            return false;
+        };
+        status.code == 429 && !is_shutting_down(&status.message)
+            || texts.iter().any(|text| status.message.contains(text))
     }
 
     /// Returns the HTTP status code of the response, or 0 if the error has none.
@@ -86,6 +91,11 @@ impl KubeError {
             _ => 0,
         }
     }
+}
+
+/// With `--shutdown-send-retry-after`, an API server reports its shutdown with 429 and this message.
+pub(super) fn is_shutting_down(message: &str) -> bool {
+    message.contains("apiserver is shutting down")
 }
 
 #[cfg(test)]

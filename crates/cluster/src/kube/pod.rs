@@ -299,7 +299,7 @@ pub fn pod_is_ready(pod: &Pod) -> bool {
 /// that the pod has just changed. A pod with two PDBs gives 500. A webhook may deny with any code,
 /// as Strimzi's Drain Cleaner does while it moves the pod itself.
 fn is_eviction_blocked(code: u16, message: &str) -> bool {
-    matches!(code, 409 | 429) && !message.contains("apiserver is shutting down")
+    matches!(code, 409 | 429) && !super::error::is_shutting_down(message)
         || code == 500 && message.contains("PodDisruptionBudget")
         || message.starts_with("admission webhook ") && message.contains("denied the request")
 }
@@ -367,9 +367,7 @@ mod tests {
         });
         let kube = KubeClient {
             client: Client::new(server, "default"),
-            dialer: None,
-            config: None,
-            authorities: Vec::new().into(),
+            ..KubeClient::without_server()
         };
 
         let pods = kube.pods_on("node1", "").await.expect("an answer");
@@ -398,9 +396,7 @@ mod tests {
 
         let kube = KubeClient {
             client: Client::new(server, "default"),
-            dialer: None,
-            config: None,
-            authorities: Vec::new().into(),
+            ..KubeClient::without_server()
         };
 
         let pod =
