@@ -8,9 +8,10 @@ use std::collections::BTreeSet;
 
 const OPAQUE: [&str; 2] = ["one content", "another content"];
 
-/// Describes how each of the two contents differs, in words that are safe to print. Returns `None`
-/// if they are equivalent. `names` maps the first node to the second.
-pub fn compare_contents(
+/// Describes how each of the two contents of the file `path` differs, in words that are safe to
+/// print. Returns `None` if they are equivalent. `names` maps the first node to the second.
+pub fn compare_file(
+    path: &str,
     [here, there]: [&[u8]; 2],
     names: &HostSubstitution,
 ) -> Option<[String; 2]> {
@@ -22,6 +23,9 @@ pub fn compare_contents(
     let (Ok(text), Ok(other)) = (str::from_utf8(here), str::from_utf8(there)) else {
         return opaque;
     };
+    if is_trust_anchor(path) && [text, other].iter().any(|one| one.contains("-----BEGIN ")) {
+        return opaque;
+    }
     if is_pem(text) && is_pem(other) {
         // Each node has its own leaf certificates and keys, but all have the same CAs.
         let is_ca = |bytes| IssuedCertificate::read(bytes).is_some_and(|issued| issued.ca);
@@ -84,26 +88,17 @@ pub fn compare_contents(
     }))
 }
 
-/// Like [`compare_contents`]. A file of certificates that a node trusts must be the same on both,
-/// whatever these say of themselves.
-pub fn compare_file(
-    path: &str,
-    contents: [&[u8]; 2],
-    names: &HostSubstitution,
-) -> Option<[String; 2]> {
+/// Returns true for a file of certificates that a node trusts, whatever these say of themselves.
+fn is_trust_anchor(path: &str) -> bool {
     let (directory, name) = path.rsplit_once('/').unwrap_or_default();
     // Runtimes take a registry's `.crt` for its CA, and a `.cert` for the node's own certificate.
-    let is_trusted = name.starts_with("ca.")
+    name.starts_with("ca.")
         || directory.contains("/certs.d/")
             && name.rsplit('.').next() == Some("crt")
             && !name.starts_with("client")
         || ["ca-certificates", "ca-trust"]
             .iter()
-            .any(|store| directory.contains(store));
-    if is_trusted && contents[0] != contents[1] {
-        return Some(OPAQUE.map(str::to_owned));
-    }
-    compare_contents(contents, names)
+            .any(|store| directory.contains(store))
 }
 
 /// Returns all text of a file that any parser may give a meaning to, split before each flag and
@@ -339,7 +334,7 @@ mod tests {
     }
 
     fn compare_texts(one: &str, two: &str) -> Option<[String; 2]> {
-        compare_contents([one.as_bytes(), two.as_bytes()], &map_names())
+        compare_file("/etc/a", [one.as_bytes(), two.as_bytes()], &map_names())
     }
 
     #[test]

@@ -6,7 +6,7 @@ use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::machine::layout::{MACHINE_SETTINGS, MANIFESTS};
 use kopsrun_facts::node::rewrite_settings::{HostSubstitution, NodeNames};
 use kopsrun_facts::settings;
-use kopsrun_facts::template::compare_files::compare_contents;
+use kopsrun_facts::template::compare_files::compare_file;
 use kopsrun_facts::template::saved_files::WantedArchive;
 use kopsrun_facts::template::template_node::{TemplateNode, belongs_to_control_plane};
 use kopsrun_safe_types::secret::Secret;
@@ -222,7 +222,7 @@ fn select_own_files(
             .any(|known| Path::new(path).starts_with(known))
             && !belongs_to_control_plane(path)
             && usual.all(|other| {
-                compare_contents([file.bytes.expose(), other.bytes.expose()], names).is_some()
+                compare_file(path, [file.bytes.expose(), other.bytes.expose()], names).is_some()
             })
     });
     files

@@ -16,7 +16,7 @@ use kopsrun_facts::host::read_unit_log;
 use kopsrun_facts::machine::read_machine;
 use kopsrun_facts::node::kubeconfig;
 use kopsrun_facts::node::rewrite_settings::HostSubstitution;
-use kopsrun_facts::template::compare_files::compare_contents;
+use kopsrun_facts::template::compare_files::compare_file;
 use kopsrun_facts::template::container_runtime::SOCKET_ANNOTATION;
 use kopsrun_facts::template::node_files::NodeFile;
 use kopsrun_facts::urls::is_local;
@@ -317,7 +317,8 @@ impl JoinContext {
             .iter()
             .any(|file| match (file, written.get(file.path())) {
                 (NodeFile::File { content, .. }, Some(now)) => {
-                    compare_contents([content.expose(), now.bytes.expose()], &names).is_some()
+                    let contents: [&[u8]; 2] = [content.expose(), now.bytes.expose()];
+                    compare_file(file.path(), contents, &names).is_some()
                 }
                 _ => false,
             });
