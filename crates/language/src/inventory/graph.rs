@@ -90,6 +90,18 @@ impl InventoryGraph {
         }
     }
 
+    /// Makes a host the last member of a group. Those of its children become direct members for that.
+    pub fn move_to_end(&mut self, group: &str, host: &str) {
+        let mut members = self.members(group).unwrap_or_default();
+        members.sort_by_key(|other| **other == *host);
+        for member in &members {
+            self.join_group(Arc::clone(member), group);
+        }
+        if let Some(group) = self.groups.get_mut(group) {
+            group.hosts = members.into_iter().collect();
+        }
+    }
+
     /// Makes a group the child of another one; both exist. A cycle is a fault that names it.
     pub fn add_child(
         &mut self,

@@ -535,12 +535,7 @@ impl Inventory {
 
     /// Makes a host the last of a group that has it. The others keep their order.
     pub fn move_to_end(&mut self, group: &str, host: &str) {
-        if let Some(mut hosts) = self.group_hosts(group)
-            && let Some(group) = self.edit_graph().groups.get_mut(group)
-        {
-            hosts.sort_by_key(|other| **other == *host);
-            group.hosts = hosts.into_iter().collect();
-        }
+        self.edit_graph().move_to_end(group, host);
     }
 
     /// Makes a group the child of another one; both are made if need be.
