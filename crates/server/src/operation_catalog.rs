@@ -422,6 +422,12 @@ pub fn catalog(playbooks: &[PathBuf]) -> Vec<OperationForm> {
 }
 
 impl OperationForm {
+    /// Returns true for a change of one node that needs no plan. It has a record only once it has
+    /// succeeded, and that shows nothing more.
+    pub fn is_small_change(&self) -> bool {
+        !self.plans && self.fields.iter().any(|one| one.kind == FieldKind::Host)
+    }
+
     /// The command line that is meant by these values.
     ///
     /// # Errors

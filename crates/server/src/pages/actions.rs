@@ -58,8 +58,9 @@ pub(super) async fn start(
                 .get("node")
                 .map(|node| format!("/nodes/{}", node.trim()));
             let back = node.as_deref().unwrap_or("/");
-            // These have a record only once they have succeeded, and it shows nothing more.
-            if ["cordon", "uncordon"].contains(&name.as_str()) && started.run.is_some() {
+            let mut offers = page.service.offers.iter();
+            if started.run.is_some() && offers.any(|one| one.name == name && one.is_small_change())
+            {
                 return Redirect::to(back).into_response();
             }
             show_result(started, &query, back, &page)
