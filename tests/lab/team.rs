@@ -91,6 +91,12 @@ fn three_controllers_share_two_clusters() {
     lab.etcdctl("node1", &["put", "a", "first"]);
     ci.run("backup create").says(0, &["copied to"]);
     assert_ne!(ci.run("backup show latest a --raw").code, 0);
+    let without_key = ci.run("backup drill");
+    without_key.says(2, &["no key was given"]);
+    assert!(
+        !without_key.text().contains("NOT verified"),
+        "{without_key}"
+    );
     bob.run("backup drill").says(0, &["VERIFIED"]);
 
     staging.succeed(&["backup", "create"]);

@@ -54,6 +54,19 @@ impl BackupSet {
         Ok(plain)
     }
 
+    /// Tries the keys on the start of one file. Damage is left for those who read the files.
+    ///
+    /// # Errors
+    /// The set is encrypted, and no key opens it.
+    pub fn check_key(&self, keys: &DecryptionKeys) -> Result<(), BackupError> {
+        let full: &mut [u8] = &mut [];
+        let first = self.manifest.stored.first();
+        match first.map(|stored| self.unpack(stored, keys, full)) {
+            Some(Err(refusal @ BackupError::Refused { .. })) => Err(refusal),
+            _ => Ok(()),
+        }
+    }
+
     /// Writes the original content of a packed file to `into`, and returns its digest.
     pub(super) fn unpack(
         &self,

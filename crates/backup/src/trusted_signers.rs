@@ -15,6 +15,13 @@ pub struct ListedSigner {
     pub until: Option<Date>,
 }
 
+impl std::fmt::Display for ListedSigner {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.fingerprint)?;
+        self.until.map_or(Ok(()), |day| write!(f, " until {day}"))
+    }
+}
+
 impl ListedSigner {
     /// Parses `SHA256:…`, which may be followed by `until 2027-03-01`.
     ///

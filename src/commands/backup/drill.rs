@@ -146,6 +146,15 @@ pub(super) fn run(
     let trial_version = args.to.as_deref().map(require_release).transpose()?;
     let site = args.operation.site(context)?;
     let set = args.find_set(&site, context)?;
+    // Without a key nothing is tried, so the history must not show a failed drill.
+    if !args.is_just_copied
+        && let Err(why) = set.check_key(&site.backup_keys)
+    {
+        return Err(CliFailure {
+            kind: ExitKind::Failed,
+            ..OperationError::from(why).into()
+        });
+    }
     let wanted = set_objects::locate_programs(args.programs.as_deref(), context);
     let bundle = args.bundle.as_deref();
     let full = is_full.then(|| FullDrill::prepare(&site, &set, bundle, &args.operation, context));

@@ -17,6 +17,7 @@ use crate::step_engine::groups;
 use crate::step_engine::hint::suggest_command;
 use crate::step_engine::variables;
 use jiff::Timestamp;
+use std::io::Write as _;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -35,6 +36,8 @@ pub(super) struct FullDrill<'a> {
     bundle: PathBuf,
     /// The control-plane node and the worker.
     hosts: [String; 2],
+    /// The entries of `kopsrun_signers`, without which the rebuild would trust no colleague's set.
+    signers: Vec<String>,
 }
 
 impl<'a> FullDrill<'a> {
@@ -83,7 +86,9 @@ impl<'a> FullDrill<'a> {
         })?;
 
         let in_set = |host: &str| set.manifest.node(host).is_some();
+        let signers = site.backups.signer.listed.iter();
         Ok(Self {
+            signers: signers.map(ToString::to_string).collect(),
             hosts: choose_hosts(
                 &groups::control_plane_hosts(site),
                 &groups::workers(site),
@@ -201,6 +206,10 @@ impl<'a> FullDrill<'a> {
         )?;
         symlink(self.context.state().join("signing"), state.join("signing"))?;
         symlink(&self.bundle, directory.join("bundle"))?;
+        let settings = directory.join("group_vars/all.yml");
+        let mut settings = fs::File::options().append(true).open(settings)?;
+        let signers = serde_json::json!(self.signers);
+        writeln!(settings, "{}: {signers}", variables::KOPSRUN_SIGNERS.name())?;
 
         let mut command = self.lab_command();
         // Clear the environment: the variables of kopsrun and Ansible refer to the real cluster.
