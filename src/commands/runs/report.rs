@@ -102,8 +102,8 @@ pub(super) fn run(args: &ReportArgs, context: &CommandContext) -> Result<u8, Cli
         Some(file) if file.extension().is_none_or(|end| end != "md") => WrittenReport::Html,
         _ => WrittenReport::Markdown,
     };
-    let (id, text) = match format!("{}-01", args.id).parse() {
-        Ok(first) if args.id.len() == "2027-01".len() => {
+    let (id, text) = match Date::strptime("%Y-%m-%d", format!("{}-1", args.id)) {
+        Ok(first) if args.id.find('-') == Some("2027".len()) => {
             let text = report_whole_month(args, first, form, context)?;
             (args.id.clone(), text)
         }

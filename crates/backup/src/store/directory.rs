@@ -49,7 +49,13 @@ impl DirectoryStore {
             let _permit = permit;
             work(&root)
         });
-        thread.await?
+        thread.await?.map_err(|error| match error.kind() {
+            kind @ io::ErrorKind::PermissionDenied => {
+                let rule = "a store of several users needs their common group and the mode 2770";
+                io::Error::new(kind, format!("{error}; {rule}"))
+            }
+            _ => error,
+        })
     }
 }
 

@@ -28,7 +28,7 @@ impl JobOverview {
     pub fn describe(&self) -> String {
         let next = match &self.next_run {
             Some(time) => format!("next run {time}"),
-            None => "no active systemd timer".to_owned(),
+            None => "no active systemd timer, so it runs only if cron or CI starts it".to_owned(),
         };
         match (&self.last_error, self.last_run) {
             (Some(why), _) => format!("{}: the last run failed: {why}; {next}", self.name),
