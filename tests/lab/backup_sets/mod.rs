@@ -372,7 +372,7 @@ fn a_drill_proves_what_can_be_restored(lab: &TestLab, plain: &str) {
         .says(0, &["VERIFIED 20", "with etcd 3.5"]);
     // Without programs here those of a node are taken; the newest set is the one with a passphrase.
     lab.kopsrun(&["backup", "drill"])
-        .says(2, &["is NOT verified", "no key was given"]);
+        .says(2, &["no key was given", "--identity"]);
     lab.succeed(&["backup", "drill", "--passphrase-file", "phrase"])
         .says(0, &["VERIFIED", "30 keys", "hash matches"]);
     lab.kopsrun(&["backup", "drill", plain, "--programs", "/nowhere"])
