@@ -8,6 +8,7 @@
 #   kopsrun     wait until the node is healthy, and uncordon it
 # Worker nodes that skip this version are not drained:
 #   tag follow  install and run only kubeadm; the kubelet keeps running
+# A cluster's only node runs the tag follow before its drain, so that its pods stay while the control plane is upgraded.
 # A rollback runs other tags in the places of stage and swap:
 #   tag stage-back  download the packages of the earlier version, and check that its manifests were saved
 #   tag back        roll back packages and manifests

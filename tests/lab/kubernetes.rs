@@ -150,19 +150,24 @@ fn a_budget_that_allows_nothing_is_named(cluster: &KubeCluster) {
         .find(|n| cluster.pods_on(n) > 0);
     let node = node.expect("a worker with pods");
     let before = cluster.pods_on(node);
+    let drain = ["node", "drain", node, "--yes"];
     cluster
         .0
-        .kopsrun(&["node", "drain", node, "--yes", "--drain-timeout", "2s"])
+        .kopsrun(&drain)
+        .says(5, &["web-budget", "never allows an eviction"])
+        .is_shown_in(
+            "troubleshooting.md",
+            "kopsrun node drain node4 -i inventory.yml --yes",
+        );
+    cluster
+        .0
+        .kopsrun(&[&drain[..], &["--drain-timeout=2s", "--skip-check=downtime"]].concat())
         .says(
             2,
             &[
                 "PodDisruptionBudget web-budget of Deployment default/web blocks the eviction",
                 "is uncordoned",
             ],
-        )
-        .is_shown_in(
-            "troubleshooting.md",
-            "kopsrun node drain node4 -i inventory.yml --drain-timeout 2s --yes",
         );
     assert!(!cluster.cordoned(node));
     assert_eq!(cluster.pods_on(node), before);

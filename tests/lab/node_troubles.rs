@@ -328,7 +328,7 @@ fn a_second_operator_and_an_api_server_that_dies_in_mid_drain(
     let status = lab.succeed(&["status", "--output", "json"]);
     let status: Value = serde_json::from_str(&status.stdout).expect("JSON");
     let through = status["kubernetes"]["through"].as_str().expect("a host");
-    let remove = ["remove-node", node, "--yes"];
+    let remove = ["remove-node", node, "--yes", "--skip-check=downtime"];
     let first = until_it_is_at(cluster, &remove, "drain");
     lab.kopsrun(&remove).says(6, &["remove-node", "since"]);
     // Another controller knows nothing of the lock here; the cluster itself tells it.
@@ -399,7 +399,7 @@ fn ssh_that_is_lost_in_mid_join(cluster: &KubeCluster, node: &str) {
 fn a_host_that_restarts_in_mid_operation(cluster: &KubeCluster) -> &'static str {
     let (lab, node) = (&cluster.0, busy(cluster));
     cluster.must_be_there(3);
-    let remove = ["remove-node", node, "--yes"];
+    let remove = ["remove-node", node, "--yes", "--skip-check=downtime"];
     let removing = until_it_is_at(cluster, &remove, "drain");
     lab.run(&["kill", node]);
     lab.run(&["on", node]);

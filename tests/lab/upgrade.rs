@@ -238,7 +238,10 @@ fn control_planes_whenever_kopsrun_is_killed(cluster: &KubeCluster, first: &str)
 fn a_blocked_budget_leaves_the_node_in_service(cluster: &KubeCluster) {
     cluster.all_available();
     cluster.must_be_there(3);
-    let ran = cluster.0.kopsrun(&upgrade(&["--drain-timeout", "2s"]));
+    let lab = &cluster.0;
+    lab.kopsrun(&upgrade(&[]))
+        .says(5, &["never allows an eviction"]);
+    let ran = lab.kopsrun(&upgrade(&["--drain-timeout=2s", "--skip-check=downtime"]));
     ran.says(
         2,
         &[

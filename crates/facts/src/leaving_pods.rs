@@ -4,6 +4,7 @@
 use crate::classify_pods::{
     AllowedLosses, PodAction, PodLoss, classify_pod, describe_owner, has_returned,
 };
+use crate::drain_outlook::{DrainOutlook, NodeEvictions};
 use crate::node;
 use crate::placement::PodPlacement;
 use crate::pod_census::PodCensus;
@@ -94,6 +95,8 @@ pub struct LeavingPods {
     pub samples: Redacted<Vec<Pod>>,
     /// The pods that fit on no other node, each with the reasons.
     pub stranded: Vec<String>,
+    #[serde(default)]
+    pub outlook: DrainOutlook,
 }
 
 /// The objects of the cluster that decide whether a pod may leave its node, and where it fits.
@@ -136,8 +139,14 @@ impl LeavingPods {
                     let census = census.get_or_try_init(read).await?;
                     placement = Some(PodPlacement::new(around.nodes, census, around.volumes));
                 }
-                if let Some(placement) = &placement {
-                    let stranded = placement.find_stranded(&pods, name, true).into_iter();
+                if let Some((placement, census)) = placement.as_ref().zip(census.get()) {
+                    let stranded = placement.find_stranded(&pods, name, true);
+                    let evictions = NodeEvictions {
+                        pods: &pods,
+                        stranded: &stranded,
+                    };
+                    leaving.outlook.add_node(&evictions, around.budgets, census);
+                    let stranded = stranded.into_iter();
                     leaving.stranded.extend(stranded.map(|pod| pod.description));
                 }
 

@@ -25,6 +25,7 @@ pub mod copy_binary;
 pub mod creation;
 pub mod data_copies;
 pub mod deprecated_apis;
+pub mod drain_outlook;
 pub mod encryption;
 pub mod encryption_faults;
 pub mod etcd;

@@ -26,6 +26,8 @@ const STATE_TAINTS: [&str; 3] = [
 /// A Ready pod that no other node can take.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StrandedPod {
+    /// The pod as `namespace/name`.
+    pub pod: String,
     pub workload: String,
     /// The pod and the reasons, such as `default/web-1 (node selector or affinity, taint)`.
     pub description: String,
@@ -147,6 +149,7 @@ impl<'a> PodPlacement<'a> {
             };
             let description = format!("{} ({why})", pod_label(pod));
             stranded.push(StrandedPod {
+                pod: pod_label(pod),
                 workload,
                 description,
             });

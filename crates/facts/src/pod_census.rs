@@ -4,11 +4,11 @@
 use crate::capacity::{ResourceAmount, resource_requests};
 use crate::volumes::ClaimedVolumes;
 use crate::workloads::{
-    WorkloadSet, has_finished, is_bound_to_node, is_terminating, list_ready_nodes,
+    WorkloadSet, has_finished, is_bound_to_node, is_terminating, list_ready_nodes, workload_name,
 };
 use k8s_openapi::api::core::v1::PodAffinityTerm;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use kopsrun_cluster::kube::{KubeClient, Node, Pod, Redacted, node_of};
+use kopsrun_cluster::kube::{KubeClient, Node, Pod, Redacted, node_of, pod_is_ready};
 use kopsrun_step_engine::OperationError;
 use kube::core::{ResourceExt, Selector, SelectorExt};
 use serde::{Deserialize, Serialize};
@@ -23,6 +23,9 @@ pub struct PodCensus {
     /// By node.
     pub(crate) loads: BTreeMap<String, NodeLoad>,
     pub groups: Vec<PodGroup>,
+    /// The number of Ready pods, by workload.
+    #[serde(default)]
+    pub(crate) ready_counts: BTreeMap<String, usize>,
     /// The pods that can move to another node, but would leave data behind on theirs.
     pub with_host_data: Redacted<Vec<Pod>>,
     /// The index in `groups`, by [`PodProfile::key_of`].
@@ -114,6 +117,13 @@ impl PodCensus {
         };
         if has_finished(pod) {
             return;
+        }
+
+        if let Some(workload) = workload_name(pod)
+            && pod_is_ready(pod)
+            && !is_terminating(pod)
+        {
+            *self.ready_counts.entry(workload).or_default() += 1;
         }
 
         let load = self.loads.entry(node.to_owned()).or_default();

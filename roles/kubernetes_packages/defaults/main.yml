@@ -9,6 +9,8 @@ kubernetes_package_version: "{{ kube_version | regex_replace('^v', '') }}"
 kubernetes_renews_certificates: true
 # Preflight checks of `kubeadm upgrade` whose errors are ignored.
 kubeadm_ignore_preflight_errors: []
+# kopsrun turns it on if only the cordoned node could run kubeadm's test Job.
+kubernetes_skips_test_job: false
 # kopsrun sets this: phases of `kubeadm upgrade` that would undo what the operator has done to an add-on.
 kubernetes_skipped_phases: []
 # kopsrun sets this: by host, the kubelet's `kubeconfig` and the `url` of the API server that it must use from now on.

@@ -12,7 +12,7 @@
 # etcd is upgraded separately, and only while all members are healthy.
 - name: Run kubeadm upgrade
   command:
-    argv: "{{ kubernetes_without_proxy + ['kubeadm', 'upgrade'] + (['apply', '--yes', kube_version] if kubernetes_first else ['node']) + ['--etcd-upgrade=false', '--certificate-renewal=' ~ (kubernetes_renews_certificates | lower), '--ignore-preflight-errors=' ~ (kubeadm_ignore_preflight_errors | join(','))] + (['--patches=' ~ kubernetes_patches.stat.path] if kubernetes_patches.stat.exists else []) + (['--skip-phases=' ~ (kubernetes_skipped_phases | join(','))] if kubernetes_skipped_phases else []) }}"
+    argv: "{{ kubernetes_without_proxy + ['kubeadm', 'upgrade'] + (['apply', '--yes', kube_version] if kubernetes_first else ['node']) + ['--etcd-upgrade=false', '--certificate-renewal=' ~ (kubernetes_renews_certificates | lower), '--ignore-preflight-errors=' ~ (kubeadm_ignore_preflight_errors | join(','))] + (['--ignore-preflight-errors=CreateJob'] if kubernetes_skips_test_job and 'all' not in kubeadm_ignore_preflight_errors | map('lower') else []) + (['--patches=' ~ kubernetes_patches.stat.path] if kubernetes_patches.stat.exists else []) + (['--skip-phases=' ~ (kubernetes_skipped_phases | join(','))] if kubernetes_skipped_phases else []) }}"
     expand_argument_vars: false
   vars:
     # The manifests of another cluster may have the machine's proxy, and need it.

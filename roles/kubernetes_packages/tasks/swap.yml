@@ -1,6 +1,7 @@
 ---
 - name: Save the current manifests
   import_tasks: save.yml
+  tags: follow
 
 - name: Run the new kubeadm
   import_tasks: kubeadm.yml

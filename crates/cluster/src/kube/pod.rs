@@ -249,7 +249,11 @@ impl KubeClient {
         self.delete_pod_within(pod, None).await
     }
 
-    async fn delete_pod_within(&self, pod: &Pod, grace: Option<u32>) -> Result<(), KubeError> {
+    /// Like [`Self::delete_pod`]. `grace` overrides the pod's grace period, in seconds.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request. A missing pod is no error.
+    pub async fn delete_pod_within(&self, pod: &Pod, grace: Option<u32>) -> Result<(), KubeError> {
         let (namespace, name) = namespace_and_name(pod);
         let api: Api<Pod> = Api::namespaced(self.client.clone(), namespace);
         let params = DeleteParams {

@@ -127,6 +127,7 @@ async fn run(step: &CatchUpStep) -> Result<String, OperationError> {
         cx: &step.cx,
         version: &step.version,
         first: true,
+        skips_test_job: false,
         // New certificates would restart the control plane of a node that is not drained.
         keeps_certificates: true,
         packages: Some(&step.packages),

@@ -64,10 +64,11 @@ pub(super) fn decide(
         });
     }
 
-    options.rolling.drain = cli_options
-        .rolling
-        .drain
-        .ask_about_losses(cx, &drained, state)?;
+    let keeps_pods = matches!(&facts.nodes[..], [only] if only.kubelet.minor == to.minor && only.is_control_plane);
+    if !keeps_pods {
+        let settings = &cli_options.rolling.drain;
+        options.rolling.drain = settings.ask_about_losses(cx, &drained, state)?;
+    }
 
     let mut targets = state.compute_once(&["upgrade_targets"], || {
         collect_facts::find_targets(&cx.site, &plan, &options.rolling, state)
@@ -84,6 +85,7 @@ pub(super) fn decide(
         plan,
         kubespray,
         to,
+        keeps_pods,
     };
     upgrade.check_all(etcd, catch_up)
 }
@@ -150,6 +152,8 @@ struct ClusterUpgrade<'a> {
     targets: BTreeMap<String, UpgradeTarget>,
     kubespray: Arc<KubesprayUpgrade>,
     to: ReleaseVersion,
+    /// See [`UpgradeFindings::keeps_pods`].
+    keeps_pods: bool,
 }
 
 impl ClusterUpgrade<'_> {
@@ -221,6 +225,7 @@ impl ClusterUpgrade<'_> {
             rolls,
             to: self.to,
             outdates_backups,
+            keeps_pods: self.keeps_pods,
             nodes: count_of(self.targets.len(), "node"),
         })
     }
@@ -276,6 +281,12 @@ impl ClusterUpgrade<'_> {
     }
 
     fn check_pods(&self) -> PlanResult<Vec<String>> {
+        if self.keeps_pods {
+            return Ok(vec![
+                "the pods keep running: the only node needs no drain for a patch release"
+                    .to_owned(),
+            ]);
+        }
         let nodes: Vec<_> = self.targets.values().map(|target| &target.node).collect();
         rolling::survey_pods(&nodes, &self.options.rolling.drain, self.state)
     }

@@ -49,6 +49,7 @@ async fn run(step: &FollowStep) -> Result<String, OperationError> {
         cx: &rollout.cx,
         version,
         first: false,
+        skips_test_job: false,
     };
     run_part(
         &NodeProvisioner::Kubeadm,

@@ -8,9 +8,9 @@ use super::provisioner::{
 };
 use super::{check_requirements, follow_step, package_sources, programs, route};
 use kopsrun_cluster::ReleaseVersion;
-use kopsrun_cluster::kube::is_ready;
+use kopsrun_cluster::kube::{Node, NodeTaint, is_ready, taints};
 use kopsrun_facts::connections::RunConnections;
-use kopsrun_facts::node::api;
+use kopsrun_facts::node::{api, takes_pods};
 use kopsrun_facts::urls::hide_login;
 use kopsrun_state::{ClusterState, PlanResult, collect_all};
 use kopsrun_step_engine::groups;
@@ -28,6 +28,17 @@ use std::sync::Arc;
 
 /// The API path of the ConfigMap in which kubeadm stores the cluster's configuration.
 const KUBEADM: &str = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
+
+/// The words with which kubeadm ends before it has changed anything.
+const PREFLIGHT_FAILURE: &str = "[preflight] Some fatal errors occurred";
+
+/// Returns true if the node can run the Job by which `kubeadm upgrade` tests the cluster.
+fn takes_test_job(node: &Node) -> bool {
+    let is_tolerated = |taint: &NodeTaint| {
+        taint.effect == "PreferNoSchedule" || taint.key == "node-role.kubernetes.io/control-plane"
+    };
+    takes_pods(node) && taints(node).iter().all(is_tolerated)
+}
 
 #[derive(Clone)]
 pub(super) struct UpgradeTarget {
@@ -121,11 +132,12 @@ impl KubernetesChange {
         self.waves.iter().flatten()
     }
 
-    fn software<'a>(&'a self, rollout: &'a RollingContext, first: bool) -> SoftwareTarget<'a> {
+    fn software<'a>(&'a self, rollout: &'a RollingContext) -> SoftwareTarget<'a> {
         SoftwareTarget {
             cx: &rollout.cx,
             version: &self.version,
-            first,
+            first: false,
+            skips_test_job: false,
             keeps_certificates: self.keeps_certificates,
             packages: Some(&self.packages),
         }
@@ -214,7 +226,7 @@ impl KubernetesChange {
         let mut checks = Vec::new();
         for (provisioner, hosts) in self.hosts_by_provisioner() {
             if !matches!(provisioner, NodeProvisioner::Kubespray(_)) {
-                let software = self.software(rollout, false);
+                let software = self.software(rollout);
                 checks.push(check_parts(provisioner, hosts[0], software, state));
             } else if self.back {
                 return Err(kubespray_rollback_refusal().into());
@@ -260,11 +272,40 @@ impl KubernetesChange {
         for (provisioner, mut hosts) in self.hosts_by_provisioner() {
             hosts.retain(|host| is_selected(host));
             if !hosts.is_empty() && !matches!(provisioner, NodeProvisioner::Kubespray(_)) {
-                let software = self.software(rollout, false);
+                let software = self.software(rollout);
                 run_part(provisioner, part, &hosts.join(","), software).await?;
             }
         }
         Ok(())
+    }
+
+    fn find_planned(&self, target: &RollingTarget) -> &UpgradeTarget {
+        let mut all = self.targets();
+        let planned = all.find(|planned| planned.node.host == target.host);
+        planned.expect("the steps are made from these targets")
+    }
+
+    async fn change_node(
+        &self,
+        rollout: &RollingContext,
+        target: &RollingTarget,
+        part: UpgradePart,
+    ) -> Result<(), OperationError> {
+        let provisioner = &self.find_planned(target).provisioner;
+        if let NodeProvisioner::Kubespray(_) = provisioner {
+            return self.kubespray.upgrade_node(rollout, target).await;
+        }
+
+        let mut software = self.software(rollout);
+        if target.is_control_plane && *provisioner == NodeProvisioner::Kubeadm {
+            let kube = rollout.cx.kube().await?;
+            let config_map = kube.object(KUBEADM).await?.unwrap_or_default();
+            let config = config_map["data"]["ClusterConfiguration"].as_str();
+            let line = format!("kubernetesVersion: {}", self.version);
+            software.first = !config.is_some_and(|text| text.lines().any(|l| l.trim() == line));
+            software.skips_test_job = !kube.nodes().await?.iter().any(takes_test_job);
+        }
+        run_part(provisioner, part, &target.host, software).await
     }
 
     pub(super) fn list_waves(&self) -> Vec<Vec<RollingTarget>> {
@@ -358,32 +399,35 @@ impl NodeChange for KubernetesChange {
             } else {
                 UpgradePart::Swap
             };
-            let planned = self
-                .targets()
-                .find(|planned| planned.node.host == target.host);
-            let planned = planned.expect("the steps are made from these targets");
-            let provisioner = &planned.provisioner;
-            if let NodeProvisioner::Kubespray(_) = provisioner {
-                return self.kubespray.upgrade_node(rollout, target).await;
-            }
-
-            let mut first = false;
-            if target.is_control_plane && *provisioner == NodeProvisioner::Kubeadm {
-                let kube = rollout.cx.kube().await?;
-                let config_map = kube.object(KUBEADM).await?.unwrap_or_default();
-                let config = config_map["data"]["ClusterConfiguration"].as_str();
-                let line = format!("kubernetesVersion: {}", self.version);
-                first = !config.is_some_and(|text| text.lines().any(|l| l.trim() == line));
-            }
-
-            run_part(
-                provisioner,
-                part,
-                &target.host,
-                self.software(rollout, first),
-            )
-            .await
+            self.change_node(rollout, target, part).await
         })
+    }
+
+    /// A kubelet keeps its pods through a patch release. Before a new minor version they must end,
+    /// but kubeadm can upgrade the control plane first.
+    fn begin_beside_pods<'a>(
+        &'a self,
+        rollout: &'a RollingContext,
+        target: &'a RollingTarget,
+    ) -> Option<ChangeResult<'a, bool>> {
+        let planned = self.find_planned(target);
+        let version = ReleaseVersion::parse(&self.version)?;
+        if planned.before.minor == version.minor {
+            return Some(Box::pin(async { Ok(false) }));
+        }
+        if self.back || planned.provisioner != NodeProvisioner::Kubeadm {
+            return None;
+        }
+        Some(Box::pin(async {
+            self.change_node(rollout, target, UpgradePart::Follow)
+                .await?;
+            Ok(true)
+        }))
+    }
+
+    fn is_refusal(&self, target: &RollingTarget, failure: &OperationError) -> bool {
+        self.find_planned(target).provisioner == NodeProvisioner::Kubeadm
+            && failure.message.contains(PREFLIGHT_FAILURE)
     }
 
     fn list_package_hosts(&self) -> Vec<&str> {

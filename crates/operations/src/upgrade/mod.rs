@@ -108,6 +108,8 @@ pub(crate) struct UpgradeFindings {
     to: ReleaseVersion,
     /// True if the upgrade needs a backup first, and that can't rebuild the upgraded control plane.
     outdates_backups: bool,
+    /// True if the cluster has only one node, which keeps its minor version and so its pods.
+    keeps_pods: bool,
     /// The number of nodes as text, such as "3 nodes".
     nodes: String,
 }
@@ -136,7 +138,9 @@ impl UpgradeOptions {
             PlanImpact::Restart.describe(restarted),
             self.rolling.estimate_time(waves.len()),
         ];
-        notes.extend(kopsrun_steps::rolling::describe_drains(&waves));
+        if !facts.keeps_pods {
+            notes.extend(kopsrun_steps::rolling::describe_drains(&waves));
+        }
         notes
     }
 }

@@ -53,6 +53,8 @@ pub(super) struct SoftwareTarget<'a> {
     pub(super) version: &'a str,
     /// True for the first control-plane node, on which kubeadm updates the cluster's configuration.
     pub(super) first: bool,
+    /// True if no node could run kubeadm's test Job, because the only suitable one is cordoned.
+    pub(super) skips_test_job: bool,
     /// True if kubeadm must not renew the certificates.
     pub(super) keeps_certificates: bool,
     pub(super) packages: Option<&'a PackageChoices>,
@@ -177,6 +179,7 @@ impl SoftwareTarget<'_> {
             ("kopsrun_kubelet_servers", json!(packages.kubelet_servers)),
             proxy::step_variable(&self.cx.site, hosts.split(','))?,
             ("kube_version", json!(self.version)),
+            ("kubernetes_skips_test_job", json!(self.skips_test_job)),
             ("kubernetes_first", json!(self.first)),
             (
                 "kubernetes_renews_certificates",

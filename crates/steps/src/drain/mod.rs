@@ -1,9 +1,12 @@
 //! Drains a node as its PodDisruptionBudgets allow. Evictions are requested again until they are
 //! granted or the time is up.
 
+mod check_outlook;
 mod check_scheduling;
 mod explain_timeout;
 
+pub use check_outlook::find_only_node;
+pub(crate) use check_outlook::{describe_only_node, describe_outlook, refuse_endless_drain};
 pub(crate) use check_scheduling::check_successors;
 pub use check_scheduling::prove_scheduler;
 pub use kopsrun_facts::classify_pods::PodLoss;
@@ -26,6 +29,7 @@ use kopsrun_step_engine::{OperationError, PlanImpact, RunContext, WaitControl};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
+use tokio::sync::OnceCell;
 
 /// The shortest interval between two lists of the node's pods.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -274,19 +278,6 @@ impl PodSurvey {
         &'a self,
         budgets: &'a [DisruptionBudget],
     ) -> impl Iterator<Item = String> + 'a {
-        let overlap_notes = self.evict.iter().filter_map(|pod| {
-            let guards = budgets.iter().filter(|budget| budget.guards(pod));
-            let names: Vec<_> = guards.map(|budget| budget.name()).collect();
-            (names.len() > 1).then(|| {
-                format!(
-                    "Kubernetes never evicts the pods of {}, because several PodDisruptionBudgets select them: {}",
-                    describe_owner(pod),
-                    names.join(", ")
-                )
-            })
-        });
-        let overlap_notes: BTreeSet<_> = overlap_notes.collect();
-
         let exhausted = budgets.iter().filter(|b| b.status.disruptions_allowed < 1);
         let exhausted_notes = exhausted.filter_map(|budget| {
             let pod = self.evict.iter().find(|pod| budget.guards(pod))?;
@@ -300,7 +291,7 @@ impl PodSurvey {
             ))
         });
 
-        shorten_list(overlap_notes.into_iter().chain(exhausted_notes).collect())
+        shorten_list(exhausted_notes.collect())
     }
 }
 
@@ -325,6 +316,7 @@ pub async fn drain(
     let limit = Duration::from_secs(settings.timeout);
     let mut attempts_by_uid: BTreeMap<String, EvictionAttempt> = BTreeMap::new();
     let mut silence = ApiSilence::default();
+    let is_only_node = OnceCell::new();
 
     loop {
         control.check_cancelled()?;
@@ -361,7 +353,7 @@ pub async fn drain(
             let key = uid(pod);
             let last_attempt = attempts_by_uid.get(&key);
             if last_attempt.is_none_or(EvictionAttempt::is_retry_due) {
-                let evicted = kube.evict(pod, settings.grace).await;
+                let evicted = evict_pod(kube, pod, settings, &is_only_node).await;
                 let refusal = match silence.tolerate_outage(evicted).await? {
                     Some(EvictionResult::Yes) => None,
                     Some(EvictionResult::NotNow(why)) => Some(why),
@@ -396,6 +388,23 @@ pub async fn drain(
         // The timeout is no error: the pods are listed again in any case.
         control.unless_stopped(Box::pin(change)).await?.ok();
     }
+}
+
+/// Evicts the pod. If a budget forbids that in a cluster of one node, deletes it with its grace
+/// period. `is_only_node` keeps the answer for the other pods.
+async fn evict_pod(
+    kube: &KubeClient,
+    pod: &Pod,
+    settings: &DrainSettings,
+    is_only_node: &OnceCell<bool>,
+) -> Result<EvictionResult, KubeError> {
+    let result = kube.evict(pod, settings.grace).await?;
+    let read = async || Ok::<_, KubeError>(find_only_node(&kube.nodes().await?).is_some());
+    if matches!(result, EvictionResult::Yes) || !*is_only_node.get_or_try_init(read).await? {
+        return Ok(result);
+    }
+    kube.delete_pod_within(pod, settings.grace).await?;
+    Ok(EvictionResult::Yes)
 }
 
 /// The last request to evict a pod.

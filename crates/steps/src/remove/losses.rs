@@ -3,9 +3,10 @@
 
 use super::{RemoveFacts, RemoveGoal, RemoveOptions};
 use crate::data_gate::refuse_last_copies;
-use crate::drain::{PodSurvey, advise_downtime};
+use crate::drain::{self, PodSurvey, advise_downtime};
 use kopsrun_cluster::kube::{Node, Pod, controller, node_of};
 use kopsrun_facts::data_copies::{DataSet, NodeDisks};
+use kopsrun_facts::drain_outlook::{DrainOutlook, NodeEvictions};
 use kopsrun_facts::node::{self, selector::HOSTNAME};
 use kopsrun_facts::placement::{PodPlacement, StrandedPod};
 use kopsrun_facts::pod_census::PodCensus;
@@ -19,6 +20,7 @@ use kopsrun_step_engine::{OperationError, PlanEffects, PlanImpact};
 #[derive(Debug, Clone, Default)]
 pub struct NodeLosses {
     pub(super) stranded: Vec<StrandedPod>,
+    pub(super) outlook: DrainOutlook,
     /// The volumes with data on the node's machine. Empty for a drain.
     pub(super) volumes: Vec<LocalVolume>,
     /// Volumes that have a VolumeAttachment for the node.
@@ -116,13 +118,14 @@ impl NodeLosses {
         checks.and(&left_behind).and(&attachments).finish()?;
 
         let volumes = volumes?;
+        let census = census?;
         let own_pods = if is_removal {
             state.pods_on(name, "")?
         } else {
             &[]
         };
         let successor = imagine_successor(options, name, nodes);
-        let placement = PodPlacement::new(nodes.iter().chain(&successor), census?, volumes);
+        let placement = PodPlacement::new(nodes.iter().chain(&successor), census, volumes);
 
         let mut losses = Self::find(
             options, name, nodes, own_pods, volumes, &placement, &evicted,
@@ -130,6 +133,23 @@ impl NodeLosses {
         losses.attachments = attachments?.to_vec();
         losses.side_effects = survey.describe_side_effects(volumes);
         losses.add_volumes(left_behind?);
+
+        if survey.evict.is_empty() {
+            return Ok(losses);
+        }
+        if let Some(only) = drain::find_only_node(nodes)
+            && successor.is_none()
+        {
+            losses.side_effects.push(drain::describe_only_node(only));
+        } else {
+            let evictions = NodeEvictions {
+                pods: &evicted,
+                stranded: &losses.stranded,
+            };
+            losses
+                .outlook
+                .add_node(&evictions, state.budgets()?, census);
+        }
         Ok(losses)
     }
 
@@ -279,6 +299,14 @@ impl RemoveFacts {
         .hint(advise_abandoning()))
     }
 
+    /// Refuses a drain that would never end. The pods of a machine that is gone need no eviction.
+    pub(super) fn check_budgets(&self, options: &RemoveOptions) -> Result<(), OperationError> {
+        if self.machine_is_gone() {
+            return Ok(());
+        }
+        drain::refuse_endless_drain(&self.at_stake.outlook, &options.drain)
+    }
+
     /// Refuses if pods would stay Pending, and the operator has not agreed to that.
     pub(super) fn check_downtime(&self, options: &RemoveOptions) -> Result<(), OperationError> {
         let node = &self.node;
@@ -347,6 +375,9 @@ impl RemoveFacts {
             }
         }
 
+        if !self.machine_is_gone() {
+            notes.extend(drain::describe_outlook(&at_stake.outlook));
+        }
         notes.extend(at_stake.side_effects.iter().cloned());
         if !at_stake.daemon_volumes.is_empty() && self.loses_disks(options) {
             notes.push(PlanImpact::Lost.describe(format!(

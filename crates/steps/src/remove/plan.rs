@@ -118,6 +118,7 @@ pub(super) fn check_rules(facts: &RemoveFacts, options: &RemoveOptions) -> PlanR
         .and(&facts.check_last_copies(options))
         .and(&facts.check_volumes(options))
         .and(&facts.check_downtime(options))
+        .and(&facts.check_budgets(options))
         .finish()
 }
 

@@ -143,6 +143,7 @@ fn control_planes_and_full_clusters_are_refused() {
 
     let mut alone = worker();
     alone.at_stake.stranded.push(StrandedPod {
+        pod: "default/web-1".to_owned(),
         workload: "Deployment default/web".to_owned(),
         description: "default/web-1 (taint)".to_owned(),
     });

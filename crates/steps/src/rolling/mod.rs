@@ -218,6 +218,21 @@ pub trait NodeChange: Send + Sync {
         target: &'a RollingTarget,
     ) -> ChangeResult<'a, ()>;
 
+    /// Begins the change of a cluster's only node, while its pods still run. The result says whether
+    /// they must end before [`Self::apply`]. Returns `None` if they must end before any change.
+    fn begin_beside_pods<'a>(
+        &'a self,
+        _rollout: &'a RollingContext,
+        _target: &'a RollingTarget,
+    ) -> Option<ChangeResult<'a, bool>> {
+        None
+    }
+
+    /// Returns true if this failure of the change comes before anything that runs is touched.
+    fn is_refusal(&self, _target: &RollingTarget, _failure: &OperationError) -> bool {
+        false
+    }
+
     /// Returns false if the node stays in service, so that no hook must run.
     fn runs_hooks(&self) -> bool {
         true

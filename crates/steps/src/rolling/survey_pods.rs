@@ -3,12 +3,12 @@
 use super::RollingTarget;
 use crate::drain::{self, DrainSettings, PodSurvey};
 use crate::maintenance_cordon;
-use kopsrun_cluster::kube::Pod;
+use kopsrun_facts::leaving_pods::LeavingPods;
 use kopsrun_state::{ClusterState, PlanChecks, PlanResult};
 use kopsrun_step_engine::PlanImpact;
 use kopsrun_step_engine::wording::list_some;
 
-/// Refuses losses that nobody has agreed to, and pods that the cluster couldn't start again.
+/// Refuses losses that nobody has agreed to, drains that would never end, and pods that the cluster couldn't start again.
 /// Returns notes on what will delay the drains, on their side effects, on the copies of data, and
 /// on downtime.
 pub fn survey_pods(
@@ -21,22 +21,25 @@ pub fn survey_pods(
     // A node that an earlier run has left out of service is finished before the next drain.
     let leaving = state.leaving_pods(&names, &settings.selector, maintenance_cordon::is_held)?;
 
+    let only_node = drain::find_only_node(state.nodes()?);
     let losses = leaving.fragile.list_losses(settings.allowed_losses());
     PlanChecks::default()
         .and(&drain::refuse_losses(&losses))
-        .and(&check_successors_unless_begun(
-            &leaving.samples,
-            settings,
-            state,
-        ))
+        .and(&check_drains_unless_begun(leaving, settings, state))
         .and(&data)
         .finish()?;
 
     let mut survey = PodSurvey::default();
     survey.evict.clone_from(&leaving.samples);
-    let mut notes: Vec<String> = survey.blocking_budgets(state.budgets()?).collect();
-    notes.extend(survey.describe_side_effects(state.volumes()?));
+    let mut notes = survey.describe_side_effects(state.volumes()?);
     notes.extend(data?.describe_outages(&names));
+    if let Some(node) = only_node {
+        notes.extend((!survey.evict.is_empty()).then(|| drain::describe_only_node(node)));
+        return Ok(notes);
+    }
+
+    notes.extend(survey.blocking_budgets(state.budgets()?));
+    notes.extend(drain::describe_outlook(&leaving.outlook));
     if !leaving.stranded.is_empty() {
         notes.push(PlanImpact::Downtime.describe(format!(
             "no other node can take these pods, so they are Pending until their node is back: {}",
@@ -46,15 +49,21 @@ pub fn survey_pods(
     Ok(notes)
 }
 
-/// Skips the check if an earlier run has left a node out of service. That node goes first, and its
+/// Skips the checks if an earlier run has left a node out of service. That node goes first, and its
 /// change may repair the cluster.
-fn check_successors_unless_begun(
-    pods: &[Pod],
+fn check_drains_unless_begun(
+    leaving: &LeavingPods,
     settings: &DrainSettings,
     state: &ClusterState,
 ) -> PlanResult<()> {
     if maintenance_cordon::is_rollout_begun(state.nodes()?, state)? {
         return Ok(());
     }
-    drain::check_successors(pods, settings, state)
+    let mut checks = PlanChecks::default();
+    if drain::find_only_node(state.nodes()?).is_none() {
+        checks = checks.and(&drain::refuse_endless_drain(&leaving.outlook, settings));
+    }
+    checks
+        .and(&drain::check_successors(&leaving.samples, settings, state))
+        .finish()
 }

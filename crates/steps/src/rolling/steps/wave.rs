@@ -100,6 +100,11 @@ impl RollingContext {
         self.cx.wait().begin(what).pause(time, "").await.ok();
     }
 
+    async fn drain(&self, name: &str) -> Result<(), OperationError> {
+        let kube = self.cx.kube().await?;
+        drain::drain(kube, name, &self.options.drain, self.cx.wait()).await
+    }
+
     async fn cordon(&self, name: &str) -> Result<(), OperationError> {
         let mark = maintenance_cordon::mark(&self.cx.run);
         maintenance_cordon::cordon_for_run(self.cx.kube().await?, name, &mark).await
@@ -333,7 +338,8 @@ impl NodeWave {
 
         // A node that an earlier run left out of service may be half changed, so an undo of this
         // run must not return it to service.
-        if target.is_node && !rollout.is_held(name).await? {
+        let was_in_service = target.is_node && !rollout.is_held(name).await?;
+        if was_in_service {
             self.lock_progress()
                 .insert(host.clone(), NodeProgress::Held);
         }
@@ -343,21 +349,40 @@ impl NodeWave {
             .note_service(rollout, host, NodeAvailability::OutOfService)?;
 
         let mut ready = target.ready.clone();
+        let mut first_part = None;
         if target.is_node {
             self.record_phase(target, RolloutPhase::Drain);
             rollout.cordon(name).await?;
-            drain::drain(kube, name, &rollout.options.drain, rollout.cx.wait()).await?;
+            if target.is_control_plane && drain::find_only_node(&kube.nodes().await?).is_some() {
+                first_part = rollout.change.begin_beside_pods(rollout, target);
+            }
+            if first_part.is_none() {
+                rollout.drain(name).await?;
+            }
             ready.heartbeat = kube.heartbeat(name).await?;
         }
 
         self.record_phase(target, RolloutPhase::Change);
+        let mut may_be_unchanged = was_in_service;
         let change = async {
             self.lock_progress()
                 .insert(host.clone(), NodeProgress::Changed(String::new()));
+            if let Some(first_part) = first_part
+                && first_part.await?
+            {
+                may_be_unchanged = false;
+                rollout.drain(name).await?;
+            }
             rollout.change.apply(rollout, target).await?;
             Ok(Vec::new())
         };
-        rollout.reconfigure(target).run(change).await?;
+        if let Err(failure) = rollout.reconfigure(target).run(change).await {
+            if may_be_unchanged && rollout.change.is_refusal(target, &failure) {
+                self.lock_progress()
+                    .insert(host.clone(), NodeProgress::Held);
+            }
+            return Err(failure);
+        }
 
         self.record_phase(target, RolloutPhase::Verify);
         self.wait_until_fit(target, &ready).await?;

@@ -1,0 +1,195 @@
+//! Plays the drain of one node through: the budgets that would never allow it to end, and the
+//! workloads that it would interrupt. No I/O.
+
+use crate::classify_pods::describe_owner;
+use crate::placement::StrandedPod;
+use crate::pod_census::PodCensus;
+use crate::workloads::{has_finished, is_terminating, pod_label, workload_name};
+use kopsrun_cluster::kube::{DisruptionBudget, Pod, controller, pod_is_ready};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The controllers that do nothing about a cordon. An operator may move its pods, and lift its own
+/// budget: those of CloudNativePG, Longhorn, Rook and Strimzi do.
+const PLAIN_CONTROLLERS: [&str; 4] = [
+    "Deployment",
+    "ReplicaSet",
+    "ReplicationController",
+    "StatefulSet",
+];
+
+/// The effects of the drains of some nodes, one node at a time.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DrainOutlook {
+    /// A sentence for each reason why a drain would wait for ever.
+    pub endless_waits: BTreeSet<String>,
+    /// The workloads that have no Ready pod until their successors have started on other nodes.
+    pub interrupted: BTreeSet<String>,
+}
+
+/// The pods that leave one node.
+pub struct NodeEvictions<'a> {
+    pub pods: &'a [Pod],
+    /// Those of them that fit on no other node.
+    pub stranded: &'a [StrandedPod],
+}
+
+impl NodeEvictions<'_> {
+    fn is_stranded(&self, pod: &Pod) -> bool {
+        let label = pod_label(pod);
+        self.stranded.iter().any(|one| one.pod == label)
+    }
+}
+
+impl DrainOutlook {
+    pub fn add_node(
+        &mut self,
+        evictions: &NodeEvictions<'_>,
+        budgets: &[DisruptionBudget],
+        census: &PodCensus,
+    ) {
+        let mut guarded = BTreeMap::<usize, Vec<&Pod>>::new();
+        let mut unprotected = BTreeMap::<String, usize>::new();
+        let running = evictions.pods.iter();
+        for pod in running.filter(|pod| !has_finished(pod) && !is_terminating(pod)) {
+            let guards: Vec<usize> = (0..budgets.len())
+                .filter(|index| budgets[*index].guards(pod))
+                .collect();
+            if guards.len() > 1 && !is_pending(pod) {
+                let names: Vec<_> = guards.iter().map(|index| budgets[*index].name()).collect();
+                self.endless_waits.insert(format!(
+                    "Kubernetes never evicts the pods of {}, because several PodDisruptionBudgets select them: {}",
+                    describe_owner(pod),
+                    names.join(", ")
+                ));
+            }
+            if !pod_is_ready(pod) {
+                continue;
+            }
+
+            match guards[..] {
+                [index] if budgets[index].status.desired_healthy > 0 => {
+                    guarded.entry(index).or_default().push(pod);
+                }
+                _ if evictions.is_stranded(pod) => {}
+                _ => {
+                    if let Some(workload) = workload_name(pod) {
+                        *unprotected.entry(workload).or_default() += 1;
+                    }
+                }
+            }
+        }
+
+        for (index, pods) in guarded {
+            let stranded = pods.iter().filter(|pod| evictions.is_stranded(pod));
+            let wait = describe_endless_wait(&budgets[index], pods[0], stranded.count());
+            self.endless_waits.extend(wait);
+        }
+        unprotected.retain(|workload, count| census.ready_counts.get(workload) == Some(count));
+        self.interrupted.extend(unprotected.into_keys());
+    }
+}
+
+/// Kubernetes evicts a Pending pod without asking any budget.
+fn is_pending(pod: &Pod) -> bool {
+    let status = pod.status.as_ref();
+    status.and_then(|status| status.phase.as_deref()) == Some("Pending")
+}
+
+/// Says why the budget never lets its pods leave a node, or returns `None` if it may. `pod` is one
+/// of these pods, of which `stranded` fit on no other node.
+fn describe_endless_wait(budget: &DisruptionBudget, pod: &Pod, stranded: usize) -> Option<String> {
+    let is_plain = controller(pod).is_some_and(|(kind, _)| PLAIN_CONTROLLERS.contains(&&*kind));
+    let status = &budget.status;
+    if !is_plain || budget.metadata.owner_references.is_some() || status.expected_pods == 0 {
+        return None;
+    }
+
+    let subject = format!(
+        "PodDisruptionBudget {} of {} requires {} of {} pods",
+        budget.name(),
+        describe_owner(pod),
+        status.desired_healthy,
+        status.expected_pods
+    );
+    match usize::try_from(status.expected_pods.saturating_sub(status.desired_healthy)) {
+        Ok(0) | Err(_) => Some(format!("{subject}, so it never allows an eviction")),
+        Ok(spare) if stranded > spare => Some(format!(
+            "{subject}, and {stranded} on one node fit on no other node"
+        )),
+        Ok(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_objects::make_pod;
+    use serde_json::{from_value, json};
+
+    fn make_budget(desired: i32, expected: i32) -> DisruptionBudget {
+        let budget = json!({
+            "metadata": { "name": "keep", "namespace": "default" },
+            "spec": { "selector": { "matchLabels": { "app": "web" } } },
+            "status": { "desiredHealthy": desired, "expectedPods": expected },
+        });
+        from_value(budget).expect("a budget")
+    }
+
+    /// Drains the node `a`. The workload has a pod on each of `nodes`.
+    fn drain(nodes: &[&str], is_stranded: bool, budgets: &[DisruptionBudget]) -> DrainOutlook {
+        let all: Vec<_> = nodes
+            .iter()
+            .map(|node| make_pod("web", node, json!({})))
+            .collect();
+        let stranded = is_stranded.then(|| StrandedPod {
+            pod: "default/web-a".to_owned(),
+            workload: String::new(),
+            description: String::new(),
+        });
+        let evictions = NodeEvictions {
+            pods: &all[..nodes.iter().filter(|node| **node == "a").count()],
+            stranded: stranded.as_slice(),
+        };
+        let mut outlook = DrainOutlook::default();
+        outlook.add_node(&evictions, budgets, &PodCensus::from_pods(&all));
+        outlook
+    }
+
+    #[test]
+    fn a_budget_that_can_never_be_met_is_found() {
+        let find = |nodes: &[&str], is_stranded, budgets: &[DisruptionBudget]| {
+            drain(nodes, is_stranded, budgets)
+                .endless_waits
+                .into_iter()
+                .collect::<String>()
+        };
+        let one_of_two = make_budget(1, 2);
+        let twice = [one_of_two.clone(), one_of_two.clone()];
+
+        assert!(find(&["a"], false, &[make_budget(1, 1)]).contains("never allows an eviction"));
+        assert!(find(&["a", "a"], true, &twice[..1]).contains("2 on one node fit on no other"));
+        assert!(find(&["a", "b"], false, &twice).contains("several PodDisruptionBudgets"));
+        assert_eq!(find(&["a", "a"], false, &twice[..1]), "");
+        assert_eq!(find(&["a", "b"], true, &twice[..1]), "");
+    }
+
+    #[test]
+    fn an_operator_may_lift_its_own_budget() {
+        let mut budget = make_budget(1, 1);
+        budget.metadata.owner_references = Some(vec![Default::default()]);
+        assert_eq!(drain(&["a"], false, &[budget]), DrainOutlook::default());
+    }
+
+    #[test]
+    fn a_workload_with_all_its_pods_on_the_node_is_interrupted() {
+        let count = |nodes: &[&str], budgets: &[DisruptionBudget]| {
+            drain(nodes, false, budgets).interrupted.len()
+        };
+        assert_eq!(count(&["a"], &[]), 1);
+        assert_eq!(count(&["a"], &[make_budget(0, 1)]), 1);
+        assert_eq!(count(&["a", "a"], &[]), 1);
+        assert_eq!(count(&["a", "a"], &[make_budget(1, 2)]), 0);
+        assert_eq!(count(&["a", "b"], &[]), 0);
+    }
+}

@@ -1,0 +1,55 @@
+//! Turns the outlook of drains into refusals and notes for the plan. No I/O.
+
+use super::DrainSettings;
+use kopsrun_cluster::common_cause::shorten_list;
+use kopsrun_cluster::kube::Node;
+use kopsrun_facts::drain_outlook::DrainOutlook;
+use kopsrun_facts::node;
+use kopsrun_step_engine::hint::suggest_options;
+use kopsrun_step_engine::wording::list_some;
+use kopsrun_step_engine::{OperationError, PlanImpact};
+
+/// Returns the node of a cluster that has only one. No budget can protect its pods.
+pub fn find_only_node(nodes: &[Node]) -> Option<&str> {
+    match nodes {
+        [only] => Some(node::name(only)),
+        _ => None,
+    }
+}
+
+/// Refuses a drain that would never end, unless the operator allows downtime.
+pub(crate) fn refuse_endless_drain(
+    outlook: &DrainOutlook,
+    settings: &DrainSettings,
+) -> Result<(), OperationError> {
+    if outlook.endless_waits.is_empty() || settings.allow_downtime {
+        return Ok(());
+    }
+    let reasons = shorten_list(outlook.endless_waits.iter().cloned().collect());
+    Err(
+        OperationError::new("a PodDisruptionBudget would block the drain for ever")
+            .hints(reasons)
+            .hint("add a replica or a node, or relax or delete that budget")
+            .hint(suggest_options(
+                "to begin anyway, and to delete these pods yourself while the drain waits",
+                "--skip-check=downtime",
+            )),
+    )
+}
+
+pub(crate) fn describe_outlook(outlook: &DrainOutlook) -> Vec<String> {
+    let mut notes: Vec<_> = shorten_list(outlook.endless_waits.iter().cloned().collect()).collect();
+    if !outlook.interrupted.is_empty() {
+        notes.push(PlanImpact::Downtime.describe(format!(
+            "these have all their pods on one node, and are down while those move: {}",
+            list_some(&outlook.interrupted)
+        )));
+    }
+    notes
+}
+
+pub(crate) fn describe_only_node(node: &str) -> String {
+    PlanImpact::Downtime.describe(format!(
+        "{node} is the only node, so no PodDisruptionBudget holds its drain, and the pods are Pending until it is back"
+    ))
+}
