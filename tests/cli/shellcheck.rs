@@ -47,6 +47,7 @@ fn shell_on_hosts_passes_shellcheck() {
         let tasks = serde_saphyr::from_str(&text).expect("YAML");
         for (name, script) in list_scripts(&tasks) {
             let script = script.replace("{{ kopsrun_copy_whole }}", "copy_whole() { true; }");
+            let script = script.replace("{{ kopsrun_apt_functions }}", "true");
             let source = format!(". {}/$1", path.with_file_name("../files").display());
             let script = functions.replace_all(&script, source.as_str());
             let script = script.replace(" in {{", " in one {{");

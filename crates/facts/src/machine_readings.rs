@@ -1,5 +1,6 @@
 //! Reads whether tasks run on a host, and the state of its clock, disks, memory and units.
 
+use crate::system_packages::OF_THE_CLUSTER;
 use crate::unrecorded::describe_unrecorded;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::RemoteHost;
@@ -8,6 +9,7 @@ use kopsrun_health::disk::{self, DiskUse};
 use kopsrun_health::{clock, memory};
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::{ClusterSite, LinkFailure};
+use kopsrun_step_engine::tagged_playbook::APT_FUNCTIONS;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -25,6 +27,7 @@ for d in /var /var/lib/etcd /var/lib/kubelet /var/lib/containerd /tmp; do
   [ -w "$d" ] || echo "readonly $d"
   disk "$d"
 done
+list_downgrades 2>/dev/null | sed 's/^/downgrade /'
 exit 0
 "#;
 
@@ -82,12 +85,15 @@ pub struct MachineReadings {
     pub failed: Vec<String>,
     pub read_only: Vec<String>,
     pub disks: BTreeMap<String, DiskUse>,
+    /// The cluster's packages that a pin makes apt replace with an older version.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub downgrades: Vec<String>,
 }
 
 impl MachineReadings {
     pub async fn read(remote: &RemoteHost) -> Result<Self, OperationError> {
         let before = Timestamp::now();
-        let script = [clock::SCRIPT, disk::FUNCTION, SCRIPT].join("\n");
+        let script = [clock::SCRIPT, disk::FUNCTION, APT_FUNCTIONS, SCRIPT].join("\n");
         let (output, kernel) = tokio::try_join!(remote.script(&script), remote.read_kernel())?;
         Ok(Self {
             memory: kernel.memory.map(memory::MemoryUse::from_kib),
@@ -111,6 +117,9 @@ impl MachineReadings {
                 "container" => machine.container = true,
                 "synchronized" if !text.is_empty() => machine.synchronized = Some(text == "yes"),
                 "failed" => machine.failed.push(text.to_owned()),
+                "downgrade" if OF_THE_CLUSTER.contains(&text) => {
+                    machine.downgrades.push(text.to_owned());
+                }
                 "readonly" => machine.read_only.push(text.to_owned()),
                 _ => {}
             }

@@ -1,7 +1,7 @@
 //! Checks whether a machine's package manager is busy, and which packages it can install.
 
 use crate::proxy;
-use crate::urls::hide_login;
+use crate::urls::hide_logins;
 use kopsrun_cluster::{ReleaseVersion, RemoteHost, quote};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::variables;
@@ -329,8 +329,7 @@ fn explain_failure(host: &str, what: &str, output: &str, has_proxy: bool) -> Ope
     let is_cause = |line: &&str| line.contains("Failed to fetch") || line.contains("Curl error");
     let line = output.lines().find(is_cause).or(output.lines().next_back());
     let line = line.unwrap_or_default().trim_start_matches("E: ").trim();
-    let words: Vec<_> = line.split(' ').map(hide_login).collect();
-    let line = words.join(" ");
+    let line = hide_logins(line);
 
     let hint = if has_proxy {
         "check `http_proxy`, `https_proxy` and `no_proxy`"

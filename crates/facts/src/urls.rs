@@ -22,6 +22,12 @@ pub fn hide_login(url: &str) -> String {
     url.to_owned()
 }
 
+/// Applies [`hide_login`] to each word of a message.
+pub fn hide_logins(text: &str) -> String {
+    let words: Vec<_> = text.split(' ').map(hide_login).collect();
+    words.join(" ")
+}
+
 /// Returns the first label of a DNS name in lower case: `db1` for `DB1.example.com`.
 pub fn short_name(name: &str) -> String {
     name.split('.').next().unwrap_or(name).to_lowercase()

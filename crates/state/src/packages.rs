@@ -41,12 +41,13 @@ impl<'a> ClusterHost<'a> {
         let selection = selection.clone();
         self.observe_by_name(&key, async move |reader, host| {
             reader.show_progress("checking the hosts for updates");
-            let packages = HostPackages::open(&reader.site, host, &selection).await?;
+            let mut packages = HostPackages::open(&reader.site, host, &selection).await?;
             let wait = reader
                 .require_run()
                 .map_or(WaitControl::SILENT, RunContext::wait);
             package_manager::wait_until_free(&packages.remote, wait).await?;
-            packages.state("refresh; updates; kept").await
+            packages.refresh().await?;
+            packages.state("updates; kept").await
         })
     }
 

@@ -29,6 +29,9 @@ const COPY_WHOLE: &str = r#"copy_whole() {
   return 1
 }"#;
 
+/// Shell functions that say what apt would do. Step files get this text as `kopsrun_apt_functions`.
+pub const APT_FUNCTIONS: &str = include_str!("apt_functions.sh");
+
 /// A shell command that unsets the proxy variables. Otherwise kubeadm would send its own requests
 /// through a proxy from `/etc/environment`, and copy that proxy into the manifests. Step files get
 /// this text as `kopsrun_without_proxy`.
@@ -130,6 +133,7 @@ pub(crate) fn with_step_file(mut request: PlaybookRequest, file: StepFile) -> Pl
         .insert("kopsrun_step_hosts".to_owned(), Value::name("all"));
     request.extra_vars.extend(vars([
         ("kopsrun_copy_whole", Json::from(COPY_WHOLE)),
+        ("kopsrun_apt_functions", Json::from(APT_FUNCTIONS)),
         ("kopsrun_without_proxy", Json::from(WITHOUT_PROXY)),
         ("kopsrun_with_runtime_proxy", Json::from(WITH_RUNTIME_PROXY)),
     ]));

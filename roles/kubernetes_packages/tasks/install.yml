@@ -36,6 +36,10 @@
       when: ansible_pkg_mgr != 'apt' and not kubernetes_bundle.stat.exists
       environment: "{{ kopsrun_proxy[inventory_hostname] | default({}) }}"
   always:
+    # A pin to the old version would otherwise bring that version back.
     - name: Hold the packages again
-      shell: xargs -r apt-mark hold <{{ kubernetes_kept }}/held && rm {{ kubernetes_kept }}/held
+      shell: |
+        {{ kopsrun_apt_functions }}
+        list_downgrades | grep -xE 'kube(adm|let|ctl)' >>{{ kubernetes_kept }}/held
+        xargs -r apt-mark hold <{{ kubernetes_kept }}/held && rm {{ kubernetes_kept }}/held
       when: ansible_pkg_mgr == 'apt'

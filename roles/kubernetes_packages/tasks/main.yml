@@ -51,9 +51,12 @@
 # A package source that is broken matters only if the packages can't be had.
 - name: Download the packages without installing
   shell: |
+    {{ kopsrun_apt_functions }}
     # shellcheck disable=SC2194 # the word comes from a fact
     case {{ ansible_pkg_mgr }} in
-      apt) apt-get -q update; apt-get -qy install --download-only --allow-downgrades --allow-change-held-packages {{ packages }} ;;
+      apt)
+        apt-get -q update
+        apt-get -qy install --download-only --allow-downgrades --allow-change-held-packages {{ packages }} && require_room install {{ packages }} ;;
       *) {{ ansible_pkg_mgr }} -y install --downloadonly --setopt='disable_excludes=all,*' {{ packages }} ;;
     esac
   vars:

@@ -1,5 +1,5 @@
 # Functions for apt and dnf. kopsrun looks for updates with the built-in copy.
-# $manager is apt or dnf, or empty; $named are the packages that the operator has named.
+# $manager is apt or dnf, or empty; $named are the packages that the operator has named; $unread are broken sources that nothing needs.
 # shellcheck shell=sh disable=SC2154
 set -e
 export LC_ALL=C DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
@@ -9,6 +9,7 @@ case $manager in apt | dnf) ;; *)
 esac
 apt="apt-get -qy -o DPkg::Lock::Timeout=600 -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold"
 dnf="dnf -qy --setopt=skip_if_unavailable=False"
+for source in $unread; do dnf="$dnf --disablerepo=$source"; done
 # dnf 4 knows the first word, dnf 5 the second.
 no_excludes='--setopt=disable_excludes=all,*'
 
@@ -25,6 +26,7 @@ download() { # packages
   # apt refuses until dpkg has finished, and that waits for the drain.
   ! is_interrupted || return 0
   case $manager in apt) upgrade --download-only "$@" ;; dnf) upgrade --downloadonly "$@" ;; esac >/dev/null
+  [ "$manager" = dnf ] || require_room --only-upgrade install "$@"
 }
 
 # apt forgets the hold of a package that it upgrades.

@@ -2,11 +2,13 @@
 - name: Download the updates
   shell:
     cmd: |
+      {{ kopsrun_apt_functions }}
       {{ lookup('file', 'packages.sh') }}
       download {{ patch_packages | map('quote') | join(' ') }}
   environment:
     - manager: "{{ patch_manager }}"
       named: "{{ patch_named_packages | join(' ') }}"
+      unread: "{{ patch_unread_sources | join(' ') }}"
     - "{{ kopsrun_proxy[inventory_hostname] | default({}) }}"
   tags: download
 
@@ -21,6 +23,7 @@
   environment:
     - manager: "{{ patch_manager }}"
       named: "{{ patch_named_packages | join(' ') }}"
+      unread: "{{ patch_unread_sources | join(' ') }}"
     - "{{ kopsrun_proxy[inventory_hostname] | default({}) }}"
   tags: install
 

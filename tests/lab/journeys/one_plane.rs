@@ -26,6 +26,7 @@ pub const TROUBLES: Journey = Journey {
     seconds: 20,
     chapters: &[
         chapter!(patch::one_worker_reboots_and_one_restarts_services, 65),
+        chapter!(patch::sources_pins_and_disks_are_understood, 35),
         chapter!(healing::sick_nodes_are_healed, 110).with_outage(),
         chapter!(workloads::copies::all_commands_pass_the_same_gate, 125)
             .ending_with(PLANE, &["node1", "node5", "node6"]),

@@ -6,3 +6,4 @@ pub mod jobs;
 mod loopback_members;
 mod old_versions;
 mod public_addresses;
+mod small_clusters;

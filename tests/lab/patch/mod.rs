@@ -30,6 +30,43 @@ pub fn one_worker_reboots_and_one_restarts_services(cluster: &KubeCluster) {
     cluster.kubectl(&["delete", "deployment/operator"]);
 }
 
+pub fn sources_pins_and_disks_are_understood(cluster: &KubeCluster) {
+    let lab = &cluster.0;
+    let on_node = |script: &str| lab.sh("node6", script);
+    on_node(concat!(
+        "kernel=false\n",
+        include_str!("updates.sh"),
+        include_str!("sources.sh")
+    ));
+    let patch = |more: &[&str]| lab.kopsrun(&[&PATCH[..], &["--limit=node6"], more].concat());
+
+    patch(&["--security", "--plan"]).says(
+        0,
+        &[
+            "packages to update (1): libssl",
+            "marks no security updates: huge runtime (",
+            "can't be read: /etc/apt/sources.list.d/kubernetes.list",
+        ],
+    );
+    lab.kopsrun(&["doctor"])
+        .says(2, &["put an older version back: etcd-client"]);
+    patch(&[]).says(2, &["the packages need"]);
+    assert!(!cluster.cordoned("node6"));
+    assert_eq!(
+        on_node("dpkg-query -Wf '${Version}' etcd-client huge"),
+        "21"
+    );
+
+    on_node("mv /srv/docker /srv/moved");
+    patch(&["--plan"]).says(5, &["/etc/apt/sources.list.d/docker.list can't be read"]);
+    on_node("mv /srv/moved /srv/docker; sed -i /security/d /etc/apt/sources.list");
+    patch(&["--security", "--plan"]).says(5, &["mark no security updates", "without --security"]);
+
+    on_node(
+        "rm -r /etc/apt/sources.list.d /etc/apt/preferences.d/old /srv/docker; dpkg -P etcd-client huge runtime",
+    );
+}
+
 #[test]
 #[ignore = "more nodes of what the other test does: make test-long"]
 fn six_nodes_are_patched() {

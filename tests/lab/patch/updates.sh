@@ -33,5 +33,8 @@ package $ssl $version security
 # Both use libssl. Nobody knows what the first one carries.
 for name in tailscaled myapp@1; do systemd-run --quiet --unit=$name sh -c 'sleep infinity | openssl dgst' >&2; done
 [ ! -e /etc/apt/sources.list.d ] || mv /etc/apt/sources.list.d /root/
+for source in security updates; do
+  printf 'Origin: lab\nDate: %s\nSHA256:\n %.64s %s Packages\n' "$(date -Ru)" "$(sha256sum /srv/$source/Packages)" "$(stat -c %s /srv/$source/Packages)" >/srv/$source/Release
+done
 printf 'deb [trusted=yes] file:/srv/%s ./\n' security updates >/etc/apt/sources.list
 echo $ssl

@@ -11,6 +11,7 @@ use kopsrun_facts::{machine, node};
 use kopsrun_state::{ClusterHost, ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::list_texts;
+use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationError, PlanImpact, RunContext, groups};
 use kopsrun_steps::drain::DrainSettings;
 use kopsrun_steps::rolling::{self, RollingContext, RollingOptions, RollingTarget};
@@ -171,7 +172,9 @@ fn find_updates(
         report::find_unfinished_report(reader.require_run()?)
     });
     let systems = options.rolling.check_hosts(site, &hosts, |host| {
-        state.host(host).pending_updates(&selection)
+        let system = state.host(host).pending_updates(&selection)?;
+        require_classes(host, system)?;
+        Ok(system)
     })?;
     require_installed(&options.packages, &systems)?;
 
@@ -192,6 +195,18 @@ fn find_updates(
         report: report.into(),
         is_report_saved: false.into(),
     })
+}
+
+/// Refuses `--security` for a host whose updates it would never find.
+fn require_classes(host: &str, system: &SystemState) -> Result<(), OperationError> {
+    if !system.is_system_unclassified || system.unclassified.is_empty() {
+        return Ok(());
+    }
+    Err(OperationError::new(format!(
+        "{host}: its system's package sources mark no security updates, so --security can't judge the updates of {}",
+        list_some(&system.unclassified)
+    ))
+    .hint("to install all updates, run the command without --security"))
 }
 
 /// Refuses a name in `--package` that no host has.
@@ -282,7 +297,7 @@ impl ClusterPatch<'_> {
         let mut notes = others?;
         notes.push(self.change.describe_updates());
         notes.extend(reboots?);
-        notes.extend(self.change.describe_held_back());
+        notes.extend(self.change.describe_gaps());
         notes.extend(pods?);
         notes.extend(server_notes?);
         notes.extend(hooks?);

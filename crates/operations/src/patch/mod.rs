@@ -172,13 +172,17 @@ impl Operation for PatchOptions {
         facts: &Self::Facts,
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
+        let mut systems = facts.change.hosts.values();
         let done = OperationReport::done(match facts.count_hosts() {
+            0 if systems.any(|system| !system.unclassified.is_empty()) => {
+                "no update is marked for security; nothing was changed".to_owned()
+            }
             0 => "there is nothing to install; nothing was changed".to_owned(),
             count => format!("{} patched and healthy", count_of(count, "node")),
         });
         let report = ended
             .into_report(cx, done, rolling::UNDONE)
-            .hints(facts.change.describe_held_back());
+            .hints(facts.change.describe_gaps());
         if cx.mode.plan_only {
             return Ok(report);
         }

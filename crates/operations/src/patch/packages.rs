@@ -152,6 +152,7 @@ pub(super) async fn run_tag(
         ("patch_manager", json!(packages.manager)),
         ("patch_packages", json!(names)),
         ("patch_named_packages", json!(packages.named)),
+        ("patch_unread_sources", json!(packages.unread_sources)),
     ]);
     cx.step_file(STEP_FILE)
         .run(&packages.remote.name, tag, variables)

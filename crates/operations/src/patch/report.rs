@@ -27,6 +27,9 @@ pub(super) struct PatchedHost {
     /// ones.
     pub(super) updates: Vec<PackageUpdate>,
     pub(super) pending: Vec<PackageUpdate>,
+    /// Packages with an update that `--security` could not judge.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) unclassified: Vec<String>,
     pub(super) restarted: BTreeSet<String>,
     /// Services that keep the old library until the next boot.
     pub(super) stale: Vec<String>,
@@ -111,6 +114,9 @@ impl PatchedHost {
         let mut parts = vec![format!("{} updated", self.updates.len())];
         if !self.pending.is_empty() {
             parts.push(format!("{} PENDING", self.pending.len()));
+        }
+        if !self.unclassified.is_empty() {
+            parts.push(format!("{} UNCLASSIFIED", self.unclassified.len()));
         }
         if self.rebooted {
             parts.push("rebooted".to_owned());

@@ -49,7 +49,11 @@ impl SystemChange {
         cx: &RunContext,
         host: &str,
     ) -> Result<HostPackages, OperationError> {
-        HostPackages::open(&cx.site, host, &self.options.to_selection()).await
+        let mut packages = HostPackages::open(&cx.site, host, &self.options.to_selection()).await?;
+        packages
+            .unread_sources
+            .clone_from(&self.hosts[host].unread_sources);
+        Ok(packages)
     }
 
     /// Returns a note that names the packages with an update.
@@ -57,6 +61,7 @@ impl SystemChange {
         let updates = self.hosts.values().flat_map(|state| &state.updates);
         let names: BTreeSet<&str> = updates.map(|update| update.name.as_str()).collect();
         match names.len() {
+            0 if self.options.security => "no update is marked for security".to_owned(),
             0 => "no package has an update".to_owned(),
             count => format!(
                 "packages to update ({count}): {}",
@@ -65,16 +70,36 @@ impl SystemChange {
         }
     }
 
-    /// Returns a note about the packages whose update is held back, or `None` if there are none.
-    pub(super) fn describe_held_back(&self) -> Option<String> {
-        let kept = self.hosts.values().flat_map(|state| &state.kept);
-        let names: BTreeSet<&str> = kept.map(String::as_str).collect();
-        (!names.is_empty()).then(|| {
-            format!(
-                "held back: {} (to include one, name it in --package; for Kubernetes use kopsrun upgrade)",
-                names.into_iter().collect::<Vec<_>>().join(" ")
-            )
-        })
+    /// Returns notes on the updates that are left out, and on the sources that were not read.
+    pub(super) fn describe_gaps(&self) -> Vec<String> {
+        let describe = |list: fn(&SystemState) -> &Vec<String>, what: &str, advice: &str| {
+            let names: BTreeSet<&str> = self
+                .hosts
+                .values()
+                .flat_map(list)
+                .map(String::as_str)
+                .collect();
+            let names = names.into_iter().collect::<Vec<_>>().join(" ");
+            (!names.is_empty()).then(|| format!("{what}: {names} ({advice})"))
+        };
+        let notes = [
+            describe(
+                |state| &state.kept,
+                "held back",
+                "to include one, name it in --package; for Kubernetes use kopsrun upgrade",
+            ),
+            describe(
+                |state| &state.unclassified,
+                "NOT ALL CHECKED: these have an update from a source that marks no security updates",
+                "to install one, name it in --package, without --security",
+            ),
+            describe(
+                |state| &state.unread_sources,
+                "these package sources can't be read",
+                "no selected package comes from them",
+            ),
+        ];
+        notes.into_iter().flatten().collect()
     }
 
     fn record(
@@ -108,6 +133,21 @@ impl SystemChange {
             && self.report()[host].out_of_service_since.is_none()
     }
 
+    /// Installs the updates that the host still lacks, and returns its state afterwards.
+    async fn install(
+        &self,
+        cx: &RunContext,
+        packages: &HostPackages,
+    ) -> Result<SystemState, OperationError> {
+        let updates = packages.state("updates").await?.updates;
+        self.record(&cx.run, &packages.remote.name, |done| {
+            done.updates.retain(|update| !updates.contains(update));
+            done.updates.extend(updates.clone());
+        })?;
+        install_updates(packages, cx, &updates).await?;
+        packages.state("true").await
+    }
+
     async fn patch(
         &self,
         rollout: &RollingContext,
@@ -117,14 +157,7 @@ impl SystemChange {
         let packages = &self.open_packages(&rollout.cx, host).await?;
         let is_member = kopsrun_step_engine::groups::is_member(&rollout.cx.site, host);
 
-        let updates = packages.state("updates").await?.updates;
-        self.record(&rollout.cx.run, host, |done| {
-            done.updates.retain(|update| !updates.contains(update));
-            done.updates.extend(updates.clone());
-        })?;
-        install_updates(packages, &rollout.cx, &updates).await?;
-
-        let now = packages.state("true").await?;
+        let now = self.install(&rollout.cx, packages).await?;
         if self.must_reboot(host, &now) {
             reboot(rollout, packages, &now.boot_id).await?;
         } else {
@@ -195,6 +228,7 @@ impl SystemChange {
                 done.rebooted = now.boot_id != done.boot_id_before;
                 done.wants_reboot = now.wants_reboot;
                 done.pending = now.updates;
+                done.unclassified = now.unclassified;
                 done.advisories = advisories;
             }
             if self.hosts.len() <= FEW_WORKERS {
@@ -314,6 +348,18 @@ impl NodeChange for SystemChange {
         target: &'a RollingTarget,
     ) -> ChangeResult<'a, ()> {
         Box::pin(self.patch(rollout, target))
+    }
+
+    fn begin_beside_pods<'a>(
+        &'a self,
+        rollout: &'a RollingContext,
+        target: &'a RollingTarget,
+    ) -> Option<ChangeResult<'a, bool>> {
+        Some(Box::pin(async {
+            let packages = self.open_packages(&rollout.cx, &target.host).await?;
+            let now = self.install(&rollout.cx, &packages).await?;
+            Ok(self.must_reboot(&target.host, &now))
+        }))
     }
 
     fn list_package_hosts(&self) -> Vec<&str> {

@@ -25,6 +25,7 @@ pub(super) fn check_machine(host: &str, machine: &MachineReadings) -> Vec<Doctor
 
     findings.push(clock(host, machine));
     findings.extend(disks(host, machine));
+    findings.extend(find_downgrades(host, machine));
 
     findings.push(match machine.memory {
         Some(left) if left.free_mib < memory::LIMIT_MIB => {
@@ -54,6 +55,17 @@ pub(super) fn check_machine(host: &str, machine: &MachineReadings) -> Vec<Doctor
         }
     });
     findings
+}
+
+fn find_downgrades(host: &str, machine: &MachineReadings) -> Option<DoctorFinding> {
+    let names: Vec<_> = machine.downgrades.iter().map(quote_value).collect();
+    let names = names.join(" ");
+    (!names.is_empty()).then(|| {
+        let message = format!("a pin makes apt put an older version back: {names}");
+        FindingCheck::Upgrade.on_host(host, Bad, message).advise(format!(
+            "correct the pin in /etc/apt/preferences.d, or run on the host: apt-mark hold {names}"
+        ))
+    })
 }
 
 fn clock(host: &str, machine: &MachineReadings) -> DoctorFinding {
