@@ -78,8 +78,44 @@ fn add_worker(cluster: &mut KubeCluster) {
     assert!(!report.text().contains("drift"), "{report}");
 }
 
+/// Gives the nodes what kubespray writes for Calico on etcd, and one file that Calico writes itself.
+fn install_calicos_files(lab: &TestLab) {
+    let authority = lab.sh("node2", "cat /etc/ssl/etcd/ssl/ca.pem");
+    for host in lab.names() {
+        let issue = format!(
+            "cd /etc/ssl/etcd/ssl; openssl req -x509 -newkey rsa:2048 -nodes -keyout - -subj /CN=etcd-node-{host} \
+            -CA ca.pem -CAkey ca-key.pem -addext basicConstraints=CA:FALSE -addext extendedKeyUsage=clientAuth 2>/dev/null"
+        );
+        let pair = lab.sh("node2", &issue);
+        let install = format!(
+            r#"mkdir -p /etc/calico/certs; cd /etc/calico/certs; echo '{authority}' >ca_cert.crt
+            echo '{pair}' | openssl x509 >cert.crt; echo '{pair}' | openssl pkey >key.pem
+            echo '{{"nodename": "{host}"}}' >/etc/cni/net.d/calico.conflist.template; echo {host} >/etc/cni/net.d/calico-kubeconfig"#
+        );
+        lab.sh(host, &install);
+    }
+}
+
 pub fn worker_gets_a_newer_machine(cluster: &mut KubeCluster) {
+    install_calicos_files(&cluster.0);
     replace_dead_node(cluster, "node4", "node5");
+
+    let lab = &cluster.0;
+    let settings = lab.sh("node4", "cat /etc/cni/net.d/calico*");
+    assert_eq!(settings, r#"{"nodename": "node4"}"#);
+    let ask_etcd = format!(
+        "cd /etc/calico/certs; openssl x509 -in cert.crt -noout -subject; printf 'GET /version HTTP/1.0\\r\\n\\r\\n' |
+        openssl s_client -quiet -verify_return_error -CAfile ca_cert.crt -cert cert.crt -key key.pem {}:2379 2>&1; true",
+        lab.sh("node2", "hostname -I | cut -d' ' -f1")
+    );
+    let answer = lab.sh("node4", &ask_etcd);
+    assert!(
+        answer.contains("etcd-node-node4") && answer.contains("etcdserver"),
+        "{answer}"
+    );
+    for host in lab.names() {
+        lab.sh(host, "rm -r /etc/calico /etc/cni/net.d/calico*");
+    }
 }
 
 pub fn first_control_plane_gets_a_newer_machine(cluster: &mut KubeCluster) {

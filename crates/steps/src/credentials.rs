@@ -116,8 +116,12 @@ async fn issue_certificate(
             [now - SKEW, end],
         )
         .map_err(OperationError::new)?;
+    let other_signer = match &sibling.signer {
+        Some(host) => Some(cx.site.host(host).await?),
+        None => None,
+    };
     let signed = sign_certs::sign(
-        signer,
+        other_signer.as_ref().unwrap_or(signer),
         &sibling.authority_key,
         &unsigned,
         &sibling.authority,

@@ -22,6 +22,7 @@ node_sysctls:
   net.bridge.bridge-nf-call-iptables: 1
   net.bridge.bridge-nf-call-ip6tables: 1
 node_is_control_plane: false
+node_has_permissive_selinux: false
 # Symbolic links: {path, to}
 node_links: []
 # Users and groups that must exist because they own files.

@@ -103,3 +103,11 @@
     path: /etc/hosts
     line: "{{ item.value }} {{ item.key }}"
   loop: "{{ node_host_entries | dict2items }}"
+
+- name: Make SELinux permissive, as on the other nodes
+  shell: |
+    set -eu
+    [ -e /sys/fs/selinux/enforce ] || exit 0
+    sed -i --follow-symlinks 's/^SELINUX=enforcing/SELINUX=permissive/' /etc/selinux/config
+    setenforce 0
+  when: node_has_permissive_selinux

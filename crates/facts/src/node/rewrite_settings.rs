@@ -26,6 +26,7 @@ pub struct HostSubstitution {
 /// The keys of server lists. Their values are not rewritten, even if the host is in the list.
 pub(crate) const SERVERS: &[&str] = &[
     "etcd-servers",
+    "etcd_endpoints",
     "api-servers",
     "initial-cluster",
     "_PROXY",
@@ -37,8 +38,8 @@ const NAMES: &[&str] = &[
     "nodeName:",
     "hostname-override",
     "kubernetes.io/hostname=",
-    // kube-vip holds its lease under this name.
-    "vip_nodename",
+    // Calico's own key, and the end of `vip_nodename`, under which kube-vip holds its lease.
+    "nodename",
     "NODE_NAME",
 ];
 
@@ -101,8 +102,8 @@ impl HostSubstitution {
             is_filter &= !piece.ends_with('\n') || word.ends_with('\\');
             result.push_str(&piece[word.len()..]);
 
-            // In a pod's `env`, the variable's name is on the line before `value:`.
-            if !word.is_empty() && word != "value:" {
+            // In a pod's `env`, the variable's name is on the line before `value:`. JSON has a lone colon.
+            if !["", "value:", ":"].contains(&word) {
                 before = word;
             }
         }

@@ -4,6 +4,7 @@
 //! settings and the CA that its kubelet trusts are confirmed only if another node has the same.
 
 use super::compare_files::compare_file;
+use super::network_files::is_network_file;
 use super::node_system::NodeSystem;
 use super::settings_summary::SettingsSummary;
 use super::template_node::TemplateNode;
@@ -185,6 +186,7 @@ impl NodeSoftware<'_> {
                 && other.is_control_plane
                 && PATHS.iter().any(|directory| path.starts_with(directory))
         };
+        let may_lack = |path: &str| is_of_pki(path) || is_network_file(path);
         let mut unmatched: BTreeSet<_> = other
             .files
             .keys()
@@ -206,11 +208,11 @@ impl NodeSoftware<'_> {
                         add(path, [&one, &two]);
                     }
                 }
-                None if is_of_pki(path) => {}
+                None if may_lack(path) => {}
                 None => add(path, ["present", MISSING]),
             }
         }
-        for path in unmatched.into_iter().filter(|path| !is_of_pki(path)) {
+        for path in unmatched.into_iter().filter(|path| !may_lack(path)) {
             add(path, [MISSING, "present"]);
         }
         differences

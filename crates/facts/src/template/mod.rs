@@ -6,6 +6,7 @@ pub mod compare_nodes;
 pub mod container_runtime;
 pub mod diff;
 pub mod machine_identity;
+pub mod network_files;
 pub mod node_files;
 pub mod node_system;
 pub mod package_sources;

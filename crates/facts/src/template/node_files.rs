@@ -43,8 +43,10 @@ pub struct SiblingCertificate {
     pub key_rights: FileRights,
     /// The CA that signed the peer's certificate.
     pub authority: IssuedCertificate,
-    /// The path of that CA's private key on the peer.
+    /// The path of that CA's private key on the signer.
     pub authority_key: String,
+    /// The host that signs, or `None` for the peer.
+    pub signer: Option<String>,
 }
 
 /// Returns the files that the new node gets, given the peer's `files`.
@@ -124,6 +126,7 @@ pub fn files_to_copy(
             key_rights: files[&key].rights(),
             authority: authority.issued.clone(),
             authority_key: authority.key.clone(),
+            signer: None,
             chain: IssuedCertificate::read_all(bytes).split_off(1),
             hosts,
             of: issued,

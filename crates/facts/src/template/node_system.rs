@@ -60,6 +60,13 @@ pub struct NodePackage {
     pub is_of_distribution: bool,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SelinuxMode {
+    Permissive,
+    Enforcing,
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSystem {
     /// The distribution and its version, such as `debian 12`.
@@ -68,6 +75,9 @@ pub struct NodeSystem {
     pub architecture: String,
     /// The package manager: `apt`, `dnf`, or empty.
     pub manager: String,
+    /// `None` without SELinux.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub selinux: Option<SelinuxMode>,
     pub programs: BTreeSet<NodeProgram>,
     /// Symbolic links, with their targets.
     pub links: BTreeMap<String, String>,
@@ -192,6 +202,8 @@ impl NodeSystem {
                 ["release", ref words @ ..] => found.release = words.join(" "),
                 ["architecture", name] => found.architecture = name.into(),
                 ["manager", name @ ("apt" | "dnf")] => found.manager = name.into(),
+                ["selinux", "0"] => found.selinux = Some(SelinuxMode::Permissive),
+                ["selinux", "1"] => found.selinux = Some(SelinuxMode::Enforcing),
                 ["file", path] if is_path(path) => drop(found.settings.insert(path.into())),
                 ["link", path, to] if is_path(path) && is_path(to) => {
                     found.links.insert(path.into(), to.into());
@@ -318,6 +330,12 @@ impl NodeSystem {
             } else if other.packages.contains_key(name) || self.release < other.release {
                 facts.insert(format!("package {name}"), format!("installed{held}"));
             }
+        }
+
+        if let Some(mode) = self.selinux
+            && other.selinux.is_some()
+        {
+            facts.insert("SELinux".to_owned(), format!("{mode:?}").to_lowercase());
         }
 
         for (name, package) in &self.tools {

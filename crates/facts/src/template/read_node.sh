@@ -55,6 +55,7 @@ elif vendor=$(rpm -q --qf '%{VENDOR}' rpm); then
 fi 2>/dev/null
 (. /etc/os-release && echo "release $ID ${VERSION_ID:-}")
 echo "architecture $(uname -m)"
+echo "selinux $(cat /sys/fs/selinux/enforce 2>/dev/null)"
 
 # In the order in which systemd-sysctl applies them.
 settings=$(grep -Hs '^[[:space:]]*[a-z-]' /etc/sysctl.d/*.conf | sed 's/^/sysctl /; s/:/ /; s/=/ /')

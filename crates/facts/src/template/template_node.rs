@@ -5,6 +5,7 @@
 use super::container_runtime::{
     ContainerRuntime, belongs_to_machine, list_paths, list_shims, list_words, uses_dockershim,
 };
+use super::network_files::read_network_files;
 use super::node_system::{NodeSystem, ProgramCheck, SystemQuery};
 use super::settings_summary::{SettingsSummary, record_kubeconfig};
 use crate::api_route::endpoint_change::EndpointChange;
@@ -28,6 +29,7 @@ use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::{OperationError, groups, host_files};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 /// The services of every node, in the order in which they start.
 const NODE: &[&str] = &["kubelet", "kube-proxy"];
@@ -170,16 +172,7 @@ impl TemplateNode {
             return Ok(Err(TemplateObstacle::UnusualLayout(obstacles)));
         }
 
-        let is_service = |component: &&ComponentState| {
-            let unit = component
-                .supervisor
-                .unit()
-                .and_then(|unit| unit.strip_suffix(".service"));
-            unit == Some(component.kind.program())
-                && services.contains(&component.kind.program())
-                && component.process.is_some()
-        };
-        let running: Vec<&ComponentState> = machine.components.iter().filter(is_service).collect();
+        let running = list_running(&machine, &services);
         let is_running = |name: &str| running.iter().any(|one| one.kind.program() == name);
         if !is_running("kubelet") {
             return Ok(Err(TemplateObstacle::StoppedKubelet));
@@ -209,7 +202,10 @@ impl TemplateNode {
         let system = NodeSystem::read(&remote, &query).await?;
 
         let kubeconfig_path = machine.kubelet_kubeconfig();
-        let mut files = read_template_files(&remote, &machine, &system, is_control_plane).await?;
+        let (mut files, network_files) = tokio::try_join!(
+            read_template_files(&remote, &machine, &system, is_control_plane),
+            read_network_files(&remote)
+        )?;
         // Each node has its own kubelet kubeconfig, so it is not copied with the other files.
         let kubeconfig = files.remove(&kubeconfig_path).ok_or_else(|| {
             OperationError::new(format!("{}: {kubeconfig_path} can't be read", remote.name))
@@ -219,12 +215,14 @@ impl TemplateNode {
         let withheld = if has_same_role {
             Vec::new()
         } else {
+            remove_unused(&mut files, &system.settings, kubeconfig.bytes.expose());
             remove_credentials(&mut files)
         };
 
         let is_etcd = |path: &String| path.ends_with("/manifests/etcd.yaml");
         let etcd_pod = files.keys().any(is_etcd);
         files.retain(|path, _| !belongs_to_machine(path) && !is_etcd(path) && !is_leftover(path));
+        files.extend(network_files);
         let units = of_runtime
             .iter()
             .filter_map(|one| one.supervisor.unit())
@@ -260,6 +258,20 @@ impl TemplateNode {
         template.summary = SettingsSummary::new(&template);
         Ok(Ok(template))
     }
+}
+
+/// Returns those of the `services` that run as systemd units under their usual names.
+fn list_running<'a>(machine: &'a MachineModel, services: &[&str]) -> Vec<&'a ComponentState> {
+    let is_service = |component: &&ComponentState| {
+        let unit = component
+            .supervisor
+            .unit()
+            .and_then(|unit| unit.strip_suffix(".service"));
+        unit == Some(component.kind.program())
+            && services.contains(&component.kind.program())
+            && component.process.is_some()
+    };
+    machine.components.iter().filter(is_service).collect()
 }
 
 /// Returns the unit of kubespray's timer for the renewal of certificates, if the node has it.
@@ -326,6 +338,41 @@ async fn read_template_files(
     Ok(files)
 }
 
+/// Removes the files in the cluster's directories that no setting names by itself. They have come
+/// with a directory, which may hold a CA's key in a form that nobody recognises. `settings` are the
+/// paths that the units and flags name.
+fn remove_unused(
+    files: &mut BTreeMap<String, HostFile>,
+    settings: &BTreeSet<String>,
+    kubeconfig: &[u8],
+) {
+    let is_read = |path: &str| {
+        let directory = path.rsplit_once('/').unwrap_or_default().0;
+        let is_of_cluster = [KUBE_DIR, KUBESPRAY_ETCD_DIR]
+            .iter()
+            .any(|own| Path::new(path).starts_with(own));
+        let is_drop_in = directory.rsplit('.').next() == Some("d") && settings.contains(directory);
+        !is_of_cluster || settings.contains(path) || is_drop_in
+    };
+
+    let mut used: BTreeSet<String> = files.keys().filter(|path| is_read(path)).cloned().collect();
+    let mut texts: Vec<&[u8]> = vec![kubeconfig];
+    texts.extend(
+        used.iter()
+            .map(|path| files[path].bytes.expose().as_slice()),
+    );
+    while let Some(text) = texts.pop() {
+        for path in list_paths(&String::from_utf8_lossy(text)) {
+            if let Some(file) = files.get(path)
+                && used.insert(path.to_owned())
+            {
+                texts.push(file.bytes.expose());
+            }
+        }
+    }
+    files.retain(|path, _| used.contains(path));
+}
+
 /// Removes the files with a private key or a token, whatever they are called, and returns their paths. kube-proxy's key stays: every
 /// node has that identity.
 fn remove_credentials(files: &mut BTreeMap<String, HostFile>) -> Vec<String> {
@@ -352,7 +399,8 @@ fn remove_credentials(files: &mut BTreeMap<String, HostFile>) -> Vec<String> {
         let shared = blocks
             .iter()
             .filter(|key| of_proxy.iter().any(|leaf| key.is_private_key_of(leaf)));
-        keys > shared.count() || has_token(&text)
+        // DER, PKCS#12 and archives are no text, and no setting of a worker is binary.
+        keys > shared.count() || has_token(&text) || text.contains(char::REPLACEMENT_CHARACTER)
     };
     let withheld = files.extract_if(.., |_, file| has_credentials(file));
     withheld.map(|(path, _)| path).collect()
@@ -604,6 +652,31 @@ mod tests {
             ["/admin.conf", "/bootstrap", "/ca-key.pem"]
         );
         assert!(files.keys().eq(["/ca.crt", "/kube-proxy.conf"]));
+    }
+
+    #[test]
+    fn a_worker_gets_no_file_for_lying_beside_a_used_one() {
+        let drop_in = "/etc/systemd/system/kubelet.service.d/10.conf";
+        let config = "/etc/kubernetes/kubelet-config.yaml";
+        let mut files = crate::certs::test_pki::host_files(&[
+            (
+                drop_in,
+                "# see /etc/kubernetes/pki and /etc/kubernetes/pki/ca.p12\n",
+            ),
+            (config, "clientCAFile: /etc/kubernetes/pki/ca.crt\n"),
+            ("/etc/kubernetes/pki/ca.crt", ""),
+            ("/etc/kubernetes/pki/ca.p12", ""),
+            ("/etc/kubernetes/pki/keys.b64", ""),
+        ]);
+        let settings = [drop_in, config, "/etc/kubernetes/pki"].map(str::to_owned);
+
+        remove_unused(&mut files, &settings.into(), b"");
+
+        assert!(
+            files
+                .keys()
+                .eq([config, "/etc/kubernetes/pki/ca.crt", drop_in])
+        );
     }
 
     #[test]

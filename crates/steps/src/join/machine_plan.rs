@@ -9,7 +9,7 @@ use super::saved_settings::SavedSettings;
 use crate::provisioner::NodeProvisioner;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::machine::layout::{
-    KUBE_DIR, KUBEADM_FLAGS, SUPER_ADMIN_KUBECONFIG, UNIT_DIRECTORY,
+    ADMIN_KUBECONFIG, KUBE_DIR, KUBEADM_FLAGS, MANIFESTS, SUPER_ADMIN_KUBECONFIG, UNIT_DIRECTORY,
 };
 use kopsrun_facts::node::field_writers::without_machine_labels;
 use kopsrun_facts::node::kubeconfig;
@@ -18,7 +18,7 @@ use kopsrun_facts::template::container_runtime::list_paths;
 use kopsrun_facts::template::machine_identity::{WitnessFile, rewrite_file};
 use kopsrun_facts::template::node_files::{NodeFile, files_to_copy, is_verbatim};
 use kopsrun_facts::template::node_system::{
-    KUBERNETES_PACKAGES, NodeProgram, NodeSystem, is_plain_word,
+    KUBERNETES_PACKAGES, NodeProgram, NodeSystem, SelinuxMode, is_plain_word,
 };
 use kopsrun_safe_types::secret::Secret;
 use kopsrun_state::{ClusterState, PlanChecks, PlanResult, collect_all};
@@ -139,6 +139,17 @@ impl JoinContext {
         }))?;
 
         let mut notes = saved.notes;
+        if !self.peer.has_same_role && !self.is_kubesprays() {
+            let paths = self.peer.files.keys().map(String::as_str);
+            let paths: Vec<_> = paths.filter(|path| path.starts_with(KUBE_DIR)).collect();
+            notes.extend((!paths.is_empty()).then(|| {
+                format!(
+                    "of {KUBE_DIR} on {}, a worker gets only: {}",
+                    self.peer.host,
+                    paths.join(", ")
+                )
+            }));
+        }
         if !self.peer.withheld.is_empty() && !self.is_kubesprays() {
             notes.push(format!(
                 "a worker doesn't get these files of the control-plane node {}, which hold a private key or a token: {}",
@@ -215,6 +226,7 @@ impl JoinContext {
         }
         plan.directories = directories?;
 
+        plan.notes.extend(self.describe_selinux(host, own));
         for (name, address) in &new_node.host_entries {
             plan.notes.push(format!(
                 "{host} gets the API endpoint in /etc/hosts: {address} {name}"
@@ -245,6 +257,27 @@ impl JoinContext {
                 .push(format!("{host} gets the packages {}", packages.join(", ")));
         }
         Ok(plan)
+    }
+
+    /// Returns true if SELinux is permissive on the template, and on the witness too.
+    pub(super) fn has_permissive_selinux(&self) -> bool {
+        let mut nodes = iter::once(&self.peer).chain(&self.witness);
+        nodes.all(|node| node.system.selinux == Some(SelinuxMode::Permissive))
+    }
+
+    /// Returns a note if the host, whose system is `own`, is the only one that enforces SELinux.
+    fn describe_selinux(&self, host: &str, own: &NodeSystem) -> Option<String> {
+        let peer = &self.peer.host;
+        if own.selinux != Some(SelinuxMode::Enforcing) || self.peer.system.selinux == own.selinux {
+            return None;
+        }
+        Some(if self.has_permissive_selinux() {
+            format!("SELinux on {host} becomes permissive, as on {peer}")
+        } else {
+            format!(
+                "{host} enforces SELinux, and {peer} doesn't: its pods may be denied what they may do there"
+            )
+        })
     }
 
     /// Returns the template's programs that are copied to the host, whose system is `own`.
@@ -309,6 +342,9 @@ impl JoinContext {
         let names = self.adoption(new_node);
         let mut sources = self.peer.files.clone();
         sources.extend(saved.files.clone());
+        // kube-vip's manifest on the first node names it. Its key can't be revoked.
+        sources.remove(SUPER_ADMIN_KUBECONFIG);
+        let etcd_clients = self.plan_network_files(&mut sources, state)?;
         let others = self.list_named_hosts(new_node, &sources);
         let files = files_to_copy(&sources, &names, &others, &BTreeMap::new());
         let mut files =
@@ -375,6 +411,7 @@ impl JoinContext {
         }
 
         add_shared_certificates(&mut files, sources);
+        files.extend(etcd_clients);
         self.adapt_virtual_ip(new_node, &mut files, state)?;
         Ok(files)
     }
@@ -394,6 +431,10 @@ impl JoinContext {
         {
             let cluster = self.derive_cluster(new_node, state.api_host()?)?;
             text = text.replace(&own, &cluster.server);
+        }
+
+        if path.starts_with(MANIFESTS) {
+            text = text.replace(SUPER_ADMIN_KUBECONFIG, ADMIN_KUBECONFIG);
         }
 
         // kubeadm joins the node under this name and address, whatever flags the template has.

@@ -13,6 +13,7 @@ mod install_packages;
 mod join_context;
 mod machine_plan;
 mod machine_requirements;
+mod network_add_on;
 mod new_machines;
 mod node_names;
 mod node_packages;

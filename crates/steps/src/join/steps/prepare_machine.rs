@@ -14,6 +14,7 @@ use kopsrun_facts::host::read_checksums;
 use kopsrun_facts::missing_files::missing_files;
 use kopsrun_facts::package_manager;
 use kopsrun_facts::template::container_runtime::ContainerRuntime;
+use kopsrun_facts::template::network_files::NETWORK_MANAGER;
 use kopsrun_facts::template::node_files::NodeFile;
 use kopsrun_facts::template::node_system::NodeProgram;
 use kopsrun_journal::EventSink;
@@ -126,6 +127,15 @@ impl JoinContext {
             system.clone().await?;
             self.copy_programs(new_node, late).await?;
             self.place_files(new_node, &plan.files).await?;
+            if plan
+                .files
+                .iter()
+                .any(|file| file.path().starts_with(NETWORK_MANAGER))
+            {
+                let reload =
+                    "! systemctl is-active -q NetworkManager || systemctl reload NetworkManager";
+                self.connect(new_node).await?.script(reload).await?;
+            }
             // CRI-O and Docker call other programs when they start.
             if self.peer.runtime != Some(ContainerRuntime::Containerd) {
                 tools.clone().await?;
@@ -223,6 +233,10 @@ impl JoinContext {
             (
                 "node_has_bundle",
                 json!(self.bundles.for_host(&new_node.host).is_some()),
+            ),
+            (
+                "node_has_permissive_selinux",
+                json!(self.has_permissive_selinux()),
             ),
             ("node_users", owners(1)),
             ("node_groups", owners(2)),

@@ -1,0 +1,165 @@
+//! The files that an installer gives each node for the network add-on. A node without them joins,
+//! but its pods get no network.
+//!
+//! They are known by name, because the add-on writes into the same directories: its tokens, and the
+//! node's own name and leases. None of that may reach another node.
+
+use super::node_files::SiblingCertificate;
+use kopsrun_backup::find_certificates::HostFile;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::pki::reissue::IssuedCertificate;
+use kopsrun_safe_types::secret::Secret;
+use kopsrun_step_engine::{OperationError, host_files};
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// The directory of the rules that keep NetworkManager away from the add-on's interfaces.
+pub const NETWORK_MANAGER: &str = "/etc/NetworkManager/conf.d";
+/// kube-router adds the node's subnet to this file.
+const KUBE_ROUTER: &str = "/etc/cni/net.d/10-kuberouter.conflist";
+/// The settings that kubespray writes, in its roles `network_plugin` and `kubernetes/preinstall`.
+const SETTINGS: [&str; 7] = [
+    "/etc/cni/net.d/000-cilium-portmap.conflist",
+    "/etc/cni/net.d/10-weave.conflist",
+    "/etc/cni/net.d/calico.conflist.template",
+    KUBE_ROUTER,
+    "/var/lib/kube-router/kubeconfig",
+    constcat::concat!(NETWORK_MANAGER, "/calico.conf"),
+    constcat::concat!(NETWORK_MANAGER, "/k8s.conf"),
+];
+/// The directories with the credentials of an add-on that keeps its data in etcd.
+const ETCD_CLIENTS: [&str; 2] = ["/etc/calico/certs", "/etc/cilium/certs"];
+const AUTHORITY: &str = "ca_cert.crt";
+const CERTIFICATE: &str = "cert.crt";
+/// It is never read, because each node gets its own.
+const KEY: &str = "key.pem";
+
+/// Returns true for the files of [`read_network_files`]. An installer leaves them behind when it no
+/// longer needs them, so only the older nodes of a cluster may have one.
+pub fn is_network_file(path: &str) -> bool {
+    SETTINGS.contains(&path)
+        || path.rsplit_once('/').is_some_and(|(directory, name)| {
+            ETCD_CLIENTS.contains(&directory) && [AUTHORITY, CERTIFICATE].contains(&name)
+        })
+}
+
+/// Returns those that the node has, as the installer wrote them.
+pub(super) async fn read_network_files(
+    remote: &RemoteHost,
+) -> Result<BTreeMap<String, HostFile>, OperationError> {
+    let certificates: Vec<String> = ETCD_CLIENTS
+        .iter()
+        .flat_map(|directory| [AUTHORITY, CERTIFICATE].map(|name| format!("{directory}/{name}")))
+        .collect();
+    let paths: Vec<&str> = certificates
+        .iter()
+        .map(String::as_str)
+        .chain(SETTINGS)
+        .collect();
+
+    let mut files = host_files::files(remote, &paths).await?;
+    files.retain(|path, _| is_network_file(path));
+    if let Some(file) = files.get_mut(KUBE_ROUTER) {
+        let text = remove_subnets(file.bytes.expose()).map_err(|why| {
+            OperationError::new(format!(
+                "{}: {KUBE_ROUTER} is not valid JSON: {why}",
+                remote.name
+            ))
+        })?;
+        file.bytes = Secret::new(text);
+    }
+    Ok(files)
+}
+
+fn remove_subnets(list: &[u8]) -> serde_json::Result<Vec<u8>> {
+    let mut list: Value = serde_json::from_slice(list)?;
+    let plugins = list.get_mut("plugins").and_then(Value::as_array_mut);
+    for plugin in plugins.into_iter().flatten() {
+        if let Some(Value::Object(addresses)) = plugin.get_mut("ipam") {
+            addresses.retain(|key, _| key != "subnet" && key != "ranges");
+        }
+    }
+    serde_json::to_vec_pretty(&list)
+}
+
+/// Takes the add-on's client certificates for etcd out of `files`, and returns their siblings. The
+/// caller must say where the key of their CA is.
+///
+/// # Errors
+/// A certificate can't be read, or the CA beside it has not signed it.
+pub fn take_etcd_clients(
+    files: &mut BTreeMap<String, HostFile>,
+) -> Result<Vec<SiblingCertificate>, String> {
+    let mut siblings = Vec::new();
+    for directory in ETCD_CLIENTS {
+        let path = format!("{directory}/{CERTIFICATE}");
+        let Some(file) = files.remove(&path) else {
+            continue;
+        };
+        let of = IssuedCertificate::read(file.bytes.expose())
+            .ok_or_else(|| format!("{path} has no certificate"))?;
+
+        let trusted = files.get(&format!("{directory}/{AUTHORITY}"));
+        let trusted = trusted.map(|file| IssuedCertificate::read_all(file.bytes.expose()));
+        let authority = trusted.into_iter().flatten().find(|ca| of.signed_by(ca));
+        let [_, owner, group] = file.rights();
+        siblings.push(SiblingCertificate {
+            authority: authority
+                .ok_or_else(|| format!("{path} is not signed by {AUTHORITY} beside it"))?,
+            authority_key: String::new(),
+            signer: None,
+            chain: Vec::new(),
+            hosts: Vec::new(),
+            rights: file.rights(),
+            key: format!("{directory}/{KEY}"),
+            key_rights: ["0640".to_owned(), owner, group],
+            path,
+            of,
+        });
+    }
+    Ok(siblings)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::rewrite_settings::{HostSubstitution, NodeNames};
+    use crate::template::machine_identity::rewrite_file;
+    use serde_json::json;
+
+    #[test]
+    fn kube_routers_list_loses_the_nodes_subnet() {
+        let make_list = |ipam| json!({ "plugins": [{ "ipam": ipam }, { "type": "portmap" }] });
+        let own = make_list(json!({ "type": "host-local", "subnet": "10.233.65.0/24" }));
+
+        let shared = remove_subnets(own.to_string().as_bytes()).expect("JSON");
+
+        let shared: Value = serde_json::from_slice(&shared).expect("JSON");
+        assert_eq!(shared, make_list(json!({ "type": "host-local" })));
+    }
+
+    #[test]
+    fn calicos_template_gets_the_new_name_and_keeps_its_etcd() {
+        let make_template = |name: &str| {
+            format!(
+                "\"nodename\": \"{name}\",\n\"etcd_endpoints\": \"https://10.0.0.1:2379,https://10.0.0.3:2379\",\n"
+            )
+        };
+        let [from, to] = [1, 2].map(|number| NodeNames {
+            name: format!("node{number}"),
+            address: format!("10.0.0.{number}"),
+            second_address: String::new(),
+        });
+
+        let copy = rewrite_file(
+            &make_template("node1"),
+            &HostSubstitution { from, to },
+            None,
+        );
+
+        assert_eq!(
+            (copy.text, copy.leftovers),
+            (make_template("node2"), Vec::new())
+        );
+    }
+}
