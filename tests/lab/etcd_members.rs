@@ -116,10 +116,37 @@ fn members_are_changed_where_the_quorum_bears_it() {
 
 /// Until the alarm NOSPACE.
 pub fn fill_database(lab: &TestLab) {
+    fill_keys(lab, "big");
+}
+
+/// `key` is a word of the shell, in which `$n` counts the writes.
+fn fill_keys(lab: &TestLab, key: &str) {
     let fill = r#"etcdctl() { ETCDCTL_API=3 /usr/local/bin/etcdctl --endpoints=https://127.0.0.1:2379 --cacert=/etc/ssl/etcd/ssl/ca.pem \
         --cert=/etc/ssl/etcd/ssl/admin-node1.pem --key=/etc/ssl/etcd/ssl/admin-node1-key.pem "$@"; }
-        for n in $(seq 60); do head -c 700000 /dev/urandom | base64 -w0 | etcdctl put big 2>&1 | grep -q 'space exceeded' && exit 0; done; exit 1"#;
-    lab.run(&["sh", "node1", "bash", "-c", fill]);
+        for n in $(seq 60); do head -c 700000 /dev/urandom | base64 -w0 | etcdctl put KEY 2>&1 | grep -q 'space exceeded' && exit 0; done; exit 1"#;
+    lab.run(&["sh", "node1", "bash", "-c", &fill.replace("KEY", key)]);
+}
+
+fn live_objects_are_named_and_deleted(lab: &TestLab) {
+    // The file reaches the quota long before the live data do.
+    let mut reclaims = (0..20).map(|round| {
+        fill_keys(lab, &format!("/registry/configmaps/shop/{round}-$n"));
+        lab.kopsrun(&["etcd", "reclaim", "--yes"])
+    });
+    let full = reclaims.find(|ran| ran.code != 0).expect("a full database");
+    full.says(
+        2,
+        &["most of all: configmaps (", "kubectl delete configmaps"],
+    );
+    lab.run(&[
+        "etcdctl",
+        "node1",
+        "del",
+        "--prefix",
+        "/registry/configmaps/",
+    ]);
+    lab.follow_hint(&full, "etcd reclaim")
+        .says(0, &["no alarm is left"]);
 }
 
 /// Fills the database while another run has the cluster lock. No lock can be taken then, but the
@@ -155,6 +182,7 @@ fn space_is_won_back(lab: &TestLab) {
         lab.kopsrun(&["doctor"]).says(2, &["quota of 16 MiB"]),
         "etcd reclaim",
     );
+    live_objects_are_named_and_deleted(lab);
     lab.run(&["etcdctl", "node1", "put", "again", "writable"]);
     lab.succeed(&["etcd", "status", "--hashes"])
         .says(0, &["the same data"]);

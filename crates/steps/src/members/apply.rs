@@ -2,14 +2,18 @@
 
 use super::rules::{check_rules, compact_to, defragment, describe_member, find_member, sizes};
 use super::{CheckedChange, MemberChange, remove_by_id};
+use kopsrun_backup::snapshot::resource;
 use kopsrun_cluster::ClusterView;
-use kopsrun_cluster::EtcdCluster;
+use kopsrun_cluster::{EtcdCluster, ObservedMember};
 use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::etcd::status;
 use kopsrun_journal::EventSink;
 use kopsrun_state::{ClusterState, StateReader};
-use kopsrun_step_engine::hint::suggest_command;
+use kopsrun_step_engine::hint::{OperatorHint, quote_value, suggest_command};
+use kopsrun_step_engine::wording::count_of;
 use kopsrun_step_engine::{OperationError, RunContext};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The time that the members may take to become healthy again after a defragmentation.
@@ -17,6 +21,8 @@ const HEALTHY_LIMIT: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(500);
 /// A NOSPACE alarm is disarmed only if no database is larger than this fraction of its quota.
 const MAX_QUOTA_FRACTION: f64 = 0.9;
+/// The number of kinds of objects that are named for a full database.
+const LARGEST_KINDS: usize = 3;
 
 impl CheckedChange {
     /// Checks the rules again, because the confirmation prompt may have waited for a long time, and
@@ -69,6 +75,12 @@ impl CheckedChange {
             MemberChange::Reclaim {} => {
                 etcd.compact(compact_to(view, 0)).await?;
                 defragment_members(cx, etcd, view, None, 0).await?;
+                // The revision that is usually kept has all that the last request has deleted.
+                let now = etcd.cluster_view().await?;
+                if find_full_member(etcd, &now).is_some() {
+                    etcd.compact(now.revision()).await?;
+                    defragment_members(cx, etcd, &now, None, 0).await?;
+                }
                 self.disarm_alarms(view, false).await
             }
             MemberChange::RemoveCorrupt(ids) => remove_outliers(cx, ids).await,
@@ -85,7 +97,7 @@ impl CheckedChange {
     ) -> Result<String, OperationError> {
         let etcd = self.cx.etcd().await?;
         if view.has_alarm("NOSPACE") {
-            self.has_room(etcd, &etcd.cluster_view().await?)?;
+            self.require_room(etcd, &etcd.cluster_view().await?).await?;
         }
 
         // An alarm outlives the member that raised it.
@@ -106,26 +118,77 @@ impl CheckedChange {
     }
 
     /// Fails unless every database is well below its quota, since the alarm would return at once.
-    fn has_room(&self, etcd: &EtcdCluster, view: &ClusterView) -> Result<(), OperationError> {
-        let quota = status::quota(etcd) as f64;
-        for seen in &view.members {
-            let size = seen.status.as_ref().map_or(0.0, |s| s.db_size as f64);
-            if size > quota * MAX_QUOTA_FRACTION {
-                return Err(OperationError::new(format!(
-                    "{} uses {:.0} % of its quota, so the alarm would come back",
-                    seen.member.label(),
-                    100.0 * size / quota
-                ))
-                .hint(match self.member_change {
-                    MemberChange::Reclaim {} => {
-                        "the current data is too large: raise quota-backend-bytes on every member, then run this command again".into()
-                    }
-                    _ => suggest_command("free space and disarm the alarm", "kopsrun etcd reclaim"),
-                }));
-            }
-        }
-        Ok(())
+    async fn require_room(
+        &self,
+        etcd: &EtcdCluster,
+        view: &ClusterView,
+    ) -> Result<(), OperationError> {
+        let Some((seen, fraction)) = find_full_member(etcd, view) else {
+            return Ok(());
+        };
+        let failure = OperationError::new(format!(
+            "{} uses {:.0} % of its quota, so the alarm would come back",
+            seen.member.label(),
+            100.0 * fraction
+        ));
+        let purpose = "free space and disarm the alarm";
+        Err(match self.member_change {
+            MemberChange::Reclaim {} => failure.hints(advise_on_live_data(etcd).await),
+            _ => failure.hint(suggest_command(purpose, "kopsrun etcd reclaim")),
+        })
     }
+}
+
+/// Returns a member whose database is too close to its quota, with the fraction that it uses.
+fn find_full_member<'a>(
+    etcd: &EtcdCluster,
+    view: &'a ClusterView,
+) -> Option<(&'a ObservedMember, f64)> {
+    let quota = status::quota(etcd) as f64;
+    view.members.iter().find_map(|seen| {
+        let fraction = seen.status.as_ref()?.db_size as f64 / quota;
+        (fraction > MAX_QUOTA_FRACTION).then_some((seen, fraction))
+    })
+}
+
+/// Returns the ways out of a database that is full without its history.
+async fn advise_on_live_data(etcd: &EtcdCluster) -> Vec<OperatorHint> {
+    let mut sizes = BTreeMap::<String, (usize, usize)>::new();
+    let scanned = etcd.scan("/registry/", |key, value| {
+        let (bytes, count) = sizes.entry(resource(key)).or_default();
+        *bytes += value.len();
+        *count += 1;
+    });
+    let scanned = scanned.await;
+
+    let mut largest: Vec<_> = sizes.into_iter().collect();
+    largest.sort_by_key(|(_, size)| Reverse(*size));
+    let described = largest
+        .iter()
+        .take(LARGEST_KINDS)
+        .map(|(kind, (bytes, count))| {
+            format!(
+                "{kind} ({}, {} MiB)",
+                count_of(*count, "object"),
+                bytes >> 20
+            )
+        });
+    let kinds = described.collect::<Vec<_>>().join(", ");
+
+    let mut hints: Vec<OperatorHint> = Vec::new();
+    match (scanned, largest.first()) {
+        (Err(why), _) => hints.push(format!("the largest kinds of objects are unknown: {why}").into()),
+        (Ok(()), Some((kind, _))) => hints.extend([
+            format!("the live data are too large, most of all: {kinds}").into(),
+            format!("delete those that you don't need, which works despite the alarm: kubectl delete {} -n NAMESPACE NAME", quote_value(kind)).into(),
+        ]),
+        (Ok(()), None) => {}
+    }
+    hints.extend([
+        "if you need all data, raise quota-backend-bytes by hand in each member's settings, and restart one member at a time".into(),
+        suggest_command("then", "kopsrun etcd reclaim"),
+    ]);
+    hints
 }
 
 /// Defragments the chosen members one at a time, each only when all members are healthy.
