@@ -26,8 +26,10 @@ pub fn replace_dead_control_plane_node(cluster: &KubeCluster) {
         line.expect("a member on node1").to_owned()
     };
     let dead_member = member();
-    lab.run(&["replace", "node1"]);
+    lab.run(&["kill", "node1"]);
     falls_silent(cluster, "node1");
+    run(lab, "replace-node node1 --plan").says(0, &["no machine answers", "Promote node1"]);
+    lab.run(&["replace", "node1"]);
     run(lab, "replace-node node1 --yes --accept-new-host-key node1");
     assert_ne!(member(), dead_member);
 }

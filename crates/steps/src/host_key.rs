@@ -35,7 +35,8 @@ pub enum KeyConsent {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct UnconfirmedKey {
     host: String,
-    /// The fingerprint and algorithm of the key that the machine presents.
+    /// The fingerprint and algorithm of the key that the machine presents. Empty if the machine is
+    /// only assumed.
     presented: String,
     /// The fingerprint and algorithm of each of the host's keys in `known_hosts`.
     known: Vec<String>,
@@ -53,7 +54,9 @@ impl UnconfirmedKey {
         }
         Ok(Self {
             host: host.to_owned(),
-            presented: format!("{} {}", key.fingerprint, key.algorithm),
+            presented: format!("{} {}", key.fingerprint, key.algorithm)
+                .trim()
+                .to_owned(),
             known: key.known.clone(),
         })
     }
@@ -89,7 +92,13 @@ impl UnconfirmedKey {
     /// Returns the first step of a plan that is only shown. A real run asks before it plans.
     pub fn plan_part(&self) -> PlanPart {
         let host = &self.host;
-        let mut notes = self.fingerprints();
+        let mut notes = if self.presented.is_empty() {
+            vec![format!(
+                "no machine answers at the address of {host} yet: this plan holds once a new one does"
+            )]
+        } else {
+            self.fingerprints()
+        };
         notes.push(format!(
             "{host} is not inspected yet: the plan assumes a new, empty machine"
         ));
@@ -172,7 +181,7 @@ pub fn decide(
     if !cx.mode.plan_only {
         return Err(key.refusal().into());
     }
-    if !cx.is_preview() {
+    if !cx.is_preview() && !key.presented.is_empty() {
         let shown = key.clone();
         state.read_input(&["shown_host_key", host], move |reader| {
             shown.write_to_record(reader.require_run()?)

@@ -346,6 +346,14 @@ fn refuse_without_machine(site: &ClusterSite, host: &str, why: OperationError) -
     failure
         .hint(
             suggest_command(
+                "before you reinstall it, see what is lost with its disks",
+                "kopsrun replace-node",
+            )
+            .value(&host)
+            .words("--plan"),
+        )
+        .hint(
+            suggest_command(
                 "start a new machine at its address, then",
                 "kopsrun replace-node",
             )

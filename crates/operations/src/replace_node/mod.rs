@@ -14,9 +14,10 @@ pub use forecast::{ReplacementForecast, forecast_replacement};
 
 use crate::Operation;
 use jiff::{SignedDuration, Timestamp};
+use kopsrun_cluster::kube::is_unreachable;
 use kopsrun_facts::node;
 use kopsrun_journal::{RunEnd, RunState};
-use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, PlanStop, StateReader};
+use kopsrun_state::{AssumedLoss, ClusterState, PlanOutcome, PlanResult, PlanStop, StateReader};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::groups::{self, is_member};
 use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
@@ -187,7 +188,10 @@ impl Operation for ReplaceOptions {
     }
 
     fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
-        let decided = self.decide_hosts(cx, state);
+        let decided = match self.find_missing_machine(cx, state)? {
+            Some(machine) => state.assume_lost(machine, || self.decide_hosts(cx, state)),
+            None => self.decide_hosts(cx, state),
+        };
         let mut facts = decided.map_refusals(|refusal| self.keep_version_in_hints(refusal));
         if let Err(PlanStop::Refused(refusals)) = &mut facts
             && let Some(last) = refusals.last_mut()
@@ -341,6 +345,35 @@ impl ReplaceOptions {
             lock_cluster_for_intents(cx).await?;
         }
         Ok(())
+    }
+
+    /// Returns the machine of a dead node if only a plan is shown, and nothing answers at its address
+    /// yet. The operator must learn of the losses before a reinstallation destroys the disks.
+    fn find_missing_machine(
+        &self,
+        cx: &RunContext,
+        state: &ClusterState,
+    ) -> PlanResult<Option<AssumedLoss>> {
+        let (old, new) = self.hosts();
+        // The preview of another command stands for a real run, but a report stands for `--plan`.
+        let is_shown = cx.mode.plan_only && (!cx.is_preview() || state.is_for_report());
+        let is_wanted = is_shown && old == new && !self.in_place;
+        if !is_wanted || !cx.site.inventory.has_host(old) {
+            return Ok(None);
+        }
+        let host = state.host(old);
+        if host.why_unreachable()?.is_none()
+            || matches!(host.untrusted_key().attempt()?, Ok(Some(_)))
+        {
+            return Ok(None);
+        }
+
+        let nodes = state.nodes().attempt()?.unwrap_or_default();
+        let dead = node::find(&cx.site, nodes, old).filter(|node| is_unreachable(node));
+        Ok(dead.map(|node| AssumedLoss {
+            host: old.to_owned(),
+            node: Some(node::name(node).to_owned()),
+        }))
     }
 
     fn decide_hosts(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<ReplaceFindings> {
