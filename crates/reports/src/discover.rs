@@ -207,7 +207,7 @@ fn contested_addresses(all: &[Node]) -> BTreeSet<&str> {
 
 /// Returns true if the text has the form of a host name or an IP address. A node writes its
 /// addresses itself, and in an inventory `{{ … }}` would run on the controller.
-fn is_plain(text: &str) -> bool {
+pub(crate) fn is_plain(text: &str) -> bool {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | ':');
     !text.is_empty() && !text.starts_with('-') && text.chars().all(allowed)
 }

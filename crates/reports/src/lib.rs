@@ -5,6 +5,7 @@
 pub mod check_certs;
 pub mod cluster_status;
 pub mod discover;
+pub mod discover_expired;
 pub mod doctor;
 pub mod etcd_status;
 pub mod finding;

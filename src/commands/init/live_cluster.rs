@@ -14,6 +14,7 @@ use crate::language::inventory::Inventory;
 use crate::language::inventory::import::{ImportedInventory, ImportedMachine};
 use crate::language::value::Value;
 use crate::reports::discover;
+use crate::reports::discover_expired::discover_expired;
 use crate::step_engine::OperationError;
 use crate::step_engine::cluster_site::ClusterSite;
 use crate::step_engine::groups;
@@ -22,7 +23,7 @@ use std::sync::Arc;
 
 fn advise_ssh() -> OperatorHint {
     suggest_command(
-        "or read the cluster over SSH",
+        "or read the cluster over SSH, also if its certificates have expired",
         "kopsrun init --host ADDRESS -u USER",
     )
 }
@@ -43,9 +44,19 @@ pub(super) fn read_through_host(
 
     let site = temporary_site(args, &[machine], context)?;
     super::until_interrupt(context, async {
-        let kube = node::open(&site).await.map_err(failure)?;
         let first = FirstHost::read(&site, host).await.map_err(failure)?;
-        read_hosts(args, &site, &kube, Some(&first), context).await
+        let read = async {
+            let kube = node::open(&site).await.map_err(failure)?;
+            read_hosts(args, &site, &kube, Some(&first), context).await
+        };
+        let why = match read.await {
+            Ok(draft) => return Ok(draft),
+            Err(why) => why,
+        };
+        match discover_expired(&site, host).await {
+            Ok(Some(draft)) => add_logins(draft, args, Some(&first), context),
+            Ok(None) | Err(_) => Err(why),
+        }
     })
 }
 
@@ -129,19 +140,26 @@ async fn read_hosts(
     first: Option<&FirstHost<'_>>,
     context: &CommandContext,
 ) -> Result<ImportedInventory, CliFailure> {
-    let share_route = |machines: &mut [ImportedMachine]| {
-        first.map_or(Ok(()), |first| first.share_route(machines))
-    };
     let site_of = |machines: &[ImportedMachine]| {
         let mut machines = machines.to_vec();
-        share_route(&mut machines).ok()?;
+        first
+            .map_or(Ok(()), |first| first.share_route(&mut machines))
+            .ok()?;
         temporary_site(args, &machines, context).ok()
     };
-    let mut draft = discover::discover(site, kube, site_of)
+    let draft = discover::discover(site, kube, site_of)
         .await
         .map_err(failure)?;
+    add_logins(draft, args, first, context)
+}
 
-    // Store the connection options, so that later commands connect in the same way.
+/// Stores the connection options, so that later commands connect in the same way.
+fn add_logins(
+    mut draft: ImportedInventory,
+    args: &InitArgs,
+    first: Option<&FirstHost<'_>>,
+    context: &CommandContext,
+) -> Result<ImportedInventory, CliFailure> {
     let way = &args.operation.connection;
     let key = way.private_key.as_deref();
     let key = key.map(|key| context.directory.join(context.path(key)));
@@ -158,7 +176,9 @@ async fn read_hosts(
         .vars
         .extend(typed.filter_map(|(name, value)| Some((name, value?))));
 
-    share_route(&mut draft.machines)?;
+    if let Some(first) = first {
+        first.share_route(&mut draft.machines)?;
+    }
     route::move_shared_variables(&mut draft);
     Ok(draft)
 }

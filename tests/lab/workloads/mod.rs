@@ -449,6 +449,7 @@ fn a_cluster_that_was_off_for_a_year_comes_back_with_one_command() {
     lab.run(&[&["kill"], &nodes[..]].concat());
     lab.run(&["replace", "node1"]);
     lab.run(&[&["on"], &nodes[1..]].concat());
+    servers_are_found_without_an_inventory(lab);
     let expected = [
         "kube-proxy.conf",
         "no API server is ready, so nodes and workloads are not checked",
@@ -489,6 +490,17 @@ fn a_cluster_that_was_off_for_a_year_comes_back_with_one_command() {
             && !metrics.contains("seconds{schedule=\"nightly\"} 0\n"),
         "{metrics}"
     );
+}
+
+fn servers_are_found_without_an_inventory(lab: &TestLab) {
+    lab.write(".ssh/known_hosts", &lab.run(&["known-hosts"]));
+    let key = lab.ssh_key();
+    let login = ["-u", "root", "--private-key", key.to_str().unwrap()];
+    let init = ["init", "--host=10.99.0.12", "--output-file=found.yml"];
+    lab.bare(&[&init[..], &login].concat())
+        .says(0, &["certificates have expired", "certs renew"]);
+    lab.bare(&["certs", "list", "-i", "found.yml"])
+        .says(2, &["etcd1", "etcd3", "EXPIRED"]);
 }
 
 fn a_member_is_found_without_its_group(lab: &TestLab) {

@@ -91,6 +91,9 @@ pub struct StoredDatabase {
     /// The ids of removed members. If a member's own id is listed, it has no write that the others
     /// lack, and etcd can't start from its data.
     pub removed: Vec<u64>,
+    /// The name and the first peer URL of each member.
+    #[serde(skip)]
+    pub peers: Vec<(String, String)>,
 }
 
 impl StoredDatabase {
@@ -117,8 +120,13 @@ pub fn read_database(path: &Path) -> Result<StoredDatabase, BoltError> {
     let mut removed = std::mem::take(&mut reader.removed);
     removed.retain(|id| reader.cluster.members.iter().all(|member| member.id != *id));
 
+    let members = reader.cluster.members.iter();
+    let peers = members.filter_map(|one| Some((one.name.clone(), one.peer_urls.first()?.clone())));
+    let peers = peers.collect();
+
     let summary = reader.finish()?;
     Ok(StoredDatabase {
+        peers,
         voters,
         learners,
         removed,

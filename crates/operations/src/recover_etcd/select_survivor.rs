@@ -535,6 +535,7 @@ mod tests {
             learners: vec![20],
         };
         let database = StoredDatabase {
+            peers: Vec::new(),
             revision: 1,
             applied: None,
             voters: Vec::new(),

@@ -394,6 +394,7 @@ fn describe_plan_at(recording: EditedRecording, survivors: &[String], revision: 
     let mut state = PlantedState::new(&cluster.cx);
     for host in survivors {
         let database: Result<StoredDatabase, String> = Ok(StoredDatabase {
+            peers: Vec::new(),
             revision,
             applied: None,
             voters: Vec::new(),

@@ -28,6 +28,7 @@ pub(super) fn load_member(name: &str) -> (RestoreHost, WalIdentity) {
 /// Plants a database at this revision. `None` stands for a damaged one.
 pub(super) fn plant_database(state: &mut PlantedState, host: &RestoreHost, revision: Option<i64>) {
     let database = revision.map(|revision| StoredDatabase {
+        peers: Vec::new(),
         revision,
         applied: None,
         voters: Vec::new(),

@@ -5,6 +5,7 @@ use super::{kubelet, subjects};
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::HostRoles;
 use kopsrun_backup::find_certificates::FileRights;
+use kopsrun_cluster::machine::layout::ADMIN_KUBECONFIG;
 use kopsrun_facts::certs::certificate_summary::CertificateSummary;
 use kopsrun_facts::certs::credential_paths::is_in_trust_store;
 use kopsrun_facts::certs::kubelet_files::{has_rotated_name, is_client_certificate, is_rotated};
@@ -220,6 +221,11 @@ pub(super) fn plan(
 
         let subject = &issued.subject;
         let CertificateLocation { host, path, .. } = place;
+        if is_due && path == ADMIN_KUBECONFIG && issued.not_after <= now + EXPIRY_WARNING_PERIOD {
+            notes.push(format!(
+                "copies of {path} on {host}, such as a user's ~/.kube/config, keep their old certificate: copy the file again afterwards"
+            ));
+        }
         let mut report_skipped = |why: String| {
             if reported.insert((issued.fingerprint.clone(), why.clone())) {
                 notes.push(format!(

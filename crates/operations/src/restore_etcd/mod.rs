@@ -374,6 +374,7 @@ mod tests {
         let hosts = ["node1", "node2"].map(str::to_owned);
         let path = "/var/lib/etcd/member.before-1";
         let database = StoredDatabase {
+            peers: Vec::new(),
             revision: 200,
             applied: None,
             voters: Vec::new(),
