@@ -19,9 +19,23 @@ use kopsrun_state::{PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::groups;
 use kopsrun_step_engine::hint::{OperatorHint, quote_value, suggest_command};
-use kopsrun_step_engine::wording::count_of;
+use kopsrun_step_engine::wording::{count_of, list_some};
 use kopsrun_tools::backup::schedule::JobOverview;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Reports a part of the cluster that is not checked, because the inventory lacks its `group`.
+/// `hosts` run that part.
+fn describe_missing_group(check: FindingCheck, group: &str, hosts: &[String]) -> DoctorFinding {
+    let message = format!(
+        "not checked: the inventory has no host in the group {group}, although it runs on {}",
+        list_some(hosts)
+    );
+    let entries: Vec<_> = hosts.iter().map(|host| format!("{host}: {{}}")).collect();
+    check.on_cluster(Bad, message).advise(format!(
+        "in an INI inventory, list these hosts under [{group}]; in YAML, add this line: {group}: {{hosts: {{{}}}}}",
+        entries.join(", ")
+    ))
+}
 
 impl ClusterCheckup<'_> {
     pub(super) fn check_cluster(&self) -> PlanResult<Vec<DoctorFinding>> {
@@ -56,6 +70,9 @@ impl ClusterCheckup<'_> {
         let finding = match &self.overview.etcd {
             Some(etcd) => return self.check_members(etcd),
             None if self.is_cut_off(&hosts) => return Ok(Vec::new()),
+            None if hosts.is_empty() && !self.hosts.with_etcd.is_empty() => {
+                describe_missing_group(FindingCheck::Etcd, groups::ETCD, &self.hosts.with_etcd)
+            }
             None if hosts.is_empty() => FindingCheck::Etcd
                 .on_cluster(Warning, "the inventory has no host in the group etcd")
                 .advise("add the etcd hosts to that group, as in kubespray: otherwise kopsrun can't check etcd"),
@@ -76,6 +93,10 @@ impl ClusterCheckup<'_> {
                 return Ok(check_nodes(site, kubernetes, &self.certificates, &unlisted));
             }
             None if self.is_cut_off(&hosts) => return Ok(Vec::new()),
+            None if groups::control_plane_hosts(site).is_empty() && !self.hosts.with_api_server.is_empty() => {
+                let group = groups::CONTROL_PLANE[0];
+                describe_missing_group(FindingCheck::Kubernetes, group, &self.hosts.with_api_server)
+            }
             None if hosts.is_empty() && site.kubeconfig.is_none() => FindingCheck::Kubernetes
                 .on_cluster(Warning, "the inventory has no host in the group kube_control_plane")
                 .advise("add the control-plane nodes to that group, as in kubespray, or specify a kubeconfig: --kubeconfig FILE"),

@@ -3,6 +3,7 @@
 use super::{DoctorFinding, FindingCheck, layout, machine};
 use indexmap::IndexSet;
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
+use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_facts::etcd::events;
 use kopsrun_facts::machine_readings::{AccessStage, MachineReadings};
 use kopsrun_state::{ClusterHost, ClusterState, PlanOutcome, PlanResult, collect_all};
@@ -20,6 +21,10 @@ pub(super) struct HostFindings {
     pub(super) with_root: IndexSet<String>,
     /// True if a host has a member of the etcd for events.
     pub(super) has_events_etcd: bool,
+    /// The hosts on which etcd runs, whatever their groups.
+    pub(super) with_etcd: Vec<String>,
+    /// The hosts on which an API server runs, whatever their groups.
+    pub(super) with_api_server: Vec<String>,
 }
 
 impl HostFindings {
@@ -42,6 +47,8 @@ struct SingleHostFindings<'a> {
     /// `None` if no task runs on the host.
     readings: Option<&'a MachineReadings>,
     has_events_member: bool,
+    /// The components that have a process.
+    running: Vec<ComponentKind>,
 }
 
 pub(super) fn check_hosts(
@@ -62,6 +69,12 @@ fn collect_findings(site: &ClusterSite, state: &ClusterState) -> PlanResult<Host
     for (host, checked) in hosts.iter().zip(checked) {
         all.findings.extend(checked.findings);
         all.has_events_etcd |= checked.has_events_member;
+        if checked.running.contains(&ComponentKind::Etcd) {
+            all.with_etcd.push(host.to_string());
+        }
+        if checked.running.contains(&ComponentKind::ApiServer) {
+            all.with_api_server.push(host.to_string());
+        }
         let Some(readings) = checked.readings else {
             continue;
         };
@@ -100,6 +113,10 @@ fn check_host(host: ClusterHost<'_>) -> PlanResult<SingleHostFindings<'_>> {
         .as_ref()
         .is_ok_and(|instances| events::find_member(instances).is_some());
 
+    let components = instances.iter().flat_map(|all| &all.machine.components);
+    let running = components.filter(|one| one.process.is_some());
+    let running = running.map(|one| one.kind).collect();
+
     let mut findings = match instances {
         // Without root, the components can't be recognised.
         _ if !readings.root => Vec::new(),
@@ -111,5 +128,6 @@ fn check_host(host: ClusterHost<'_>) -> PlanResult<SingleHostFindings<'_>> {
         findings,
         readings: Some(readings),
         has_events_member,
+        running,
     })
 }
