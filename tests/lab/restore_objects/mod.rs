@@ -150,14 +150,7 @@ impl ShopCluster {
         kubectl("-n team create deployment spy --image=lab/idle:1 --replicas=0");
 
         self.run_line("restore objects --deleted namespace/team --yes")
-            .says(
-                5,
-                &[
-                    "made again after the backup",
-                    "rolebindings/thief",
-                    "deployments/spy",
-                ],
-            );
+            .says(5, &["made again after the backup", "--trust-namespace"]);
         assert_eq!(kubectl("-n team get secrets -o name"), "");
 
         // The quota admits one pod of five, so this application never comes back.

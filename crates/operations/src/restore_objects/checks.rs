@@ -3,7 +3,7 @@
 
 use super::decide::{ObjectAction, ObjectDecisions, PlannedObject};
 use super::owners::OwnerResolver;
-use super::{ObjectRestore, RestoreObjectsOptions, notes, skip, steps, webhooks};
+use super::{ObjectRestore, RestoreObjectsOptions, namespaces, notes, skip, steps, webhooks};
 use kopsrun_backup::BackupSet;
 use kopsrun_backup::snapshot::history::ObjectKey;
 use kopsrun_facts::api_resources::{ServedResource, encode_segment};
@@ -11,7 +11,7 @@ use kopsrun_facts::cluster_identity;
 use kopsrun_facts::live_objects::{ObjectLocation, describe_deletion};
 use kopsrun_facts::settings::to_text;
 use kopsrun_state::{ClusterState, PlanChecks, PlanResult, collect_all};
-use kopsrun_step_engine::hint::{quote_value, suggest_command, suggest_options};
+use kopsrun_step_engine::hint::{suggest_command, suggest_options};
 use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationError, RunContext};
 use kopsrun_tools::backup::drill::DrillPrograms;
@@ -20,21 +20,6 @@ use kopsrun_tools::backup::stored_objects::select::{DEFINITIONS, NAMESPACES};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
-
-pub(super) const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
-/// The API paths and resources that can give access to the Secrets of a namespace. Owners come
-/// before the resources that they own.
-const WAYS_IN: [(&str, &str); 9] = [
-    (RBAC, "rolebindings"),
-    ("/apis/batch/v1", "cronjobs"),
-    ("/apis/apps/v1", "deployments"),
-    ("/apis/apps/v1", "statefulsets"),
-    ("/apis/apps/v1", "daemonsets"),
-    ("/apis/batch/v1", "jobs"),
-    ("/apis/apps/v1", "replicasets"),
-    ("/api/v1", "replicationcontrollers"),
-    ("/api/v1", "pods"),
-];
 
 /// Returns the action for each object, or all reasons to refuse the restore.
 pub(super) fn decide(
@@ -63,7 +48,7 @@ pub(super) fn decide(
     // A namespace that is not trusted must not get the Secrets even in a dry run.
     if !options.trusts_namespace {
         let replaced = decisions.list_replaced_namespaces().into_iter();
-        collect_all(replaced.map(|namespace| check_namespace(namespace, &decisions, state)))?;
+        collect_all(replaced.map(|(name, uid)| namespaces::require_own(name, uid, state)))?;
     }
 
     let served = served?;
@@ -128,45 +113,6 @@ fn build_resolver(stored: &[SnapshotObject], served: &[ServedResource]) -> Owner
 
 pub(super) fn format_list_path(api: &str, resource: &str, namespace: &str) -> String {
     format!("{api}/namespaces/{}/{resource}", encode_segment(namespace))
-}
-
-/// Refuses a namespace that was created again and contains objects that could read the restored
-/// Secrets. Anyone who may create namespaces could take the name of a deleted one and wait for its
-/// Secrets to be restored.
-fn check_namespace(
-    namespace: &str,
-    decisions: &ObjectDecisions,
-    state: &ClusterState,
-) -> PlanResult<()> {
-    let mut served = state.served_resources()?.iter();
-    let has_cron_jobs = served.any(|one| one.api_version == "batch/v1" && one.plural == "cronjobs");
-    let paths = WAYS_IN.map(|(api, resource)| match resource {
-        // Kubernetes 1.20 serves only this API version of them.
-        "cronjobs" if !has_cron_jobs => {
-            format_list_path("/apis/batch/v1beta1", resource, namespace)
-        }
-        _ => format_list_path(api, resource, namespace),
-    });
-    let lists = collect_all(paths.iter().map(|path| state.objects_at(path)))?;
-    let live = WAYS_IN
-        .iter()
-        .zip(lists)
-        .flat_map(|((_, resource), objects)| objects.iter().map(|object| (*resource, object)));
-
-    let foreign = decisions.list_foreign_objects(live);
-    if foreign.is_empty() {
-        return Ok(());
-    }
-    Err(OperationError::new(format!(
-        "the namespace {namespace} was made again after the backup, and these objects in it could read what is restored: {}",
-        list_some(foreign)
-    ))
-    .hint(suggest_options("if a restore or an administrator has made it, add", "--trust-namespace"))
-    .hint(format!(
-        "otherwise find out whose it is, and delete it: kubectl get rolebindings,pods -o wide -n {}",
-        quote_value(namespace)
-    ))
-    .into())
 }
 
 /// Returns the live object for each stored one, or `None` if it is missing or skipped.

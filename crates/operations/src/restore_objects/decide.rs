@@ -3,10 +3,8 @@
 
 use super::{RestoreObjectsOptions, UNFINISHED};
 use kopsrun_backup::snapshot::history::ObjectKey;
-use kopsrun_facts::settings::{items, to_text};
-use kopsrun_tools::backup::stored_objects::manifest::{
-    CreationStage, remove_fields, strip_identity,
-};
+use kopsrun_facts::settings::items;
+use kopsrun_tools::backup::stored_objects::manifest::{remove_fields, strip_identity};
 use kopsrun_tools::backup::stored_objects::select::{CLAIMS, NAMESPACES, VOLUMES};
 use kopsrun_tools::backup::stored_objects::{ObjectRole, SnapshotObject};
 use serde_json::{Value as Json, json};
@@ -182,62 +180,20 @@ impl ObjectDecisions {
 
     /// Returns the namespaces that the restore writes into, and whose live UID differs from the one
     /// in the backup set.
-    pub(super) fn list_replaced_namespaces(&self) -> Vec<&str> {
+    /// Each comes with its present UID.
+    pub(super) fn list_replaced_namespaces(&self) -> Vec<(&str, &Json)> {
         let targets: BTreeSet<&str> = self
             .list_changes()
             .filter_map(|object| object.stored.key.namespace.as_deref())
             .collect();
-        let replaced = self.objects.iter().filter(|object| {
-            let old_uid = &object.stored.body["metadata"]["uid"];
-            object.stored.key.resource == NAMESPACES
-                && object
-                    .live
-                    .as_ref()
-                    .is_some_and(|live| live["metadata"]["uid"] != *old_uid)
+        let replaced = self.objects.iter().filter_map(|object| {
+            let key = &object.stored.key;
+            let uid = &object.live.as_ref()?["metadata"]["uid"];
+            let is_target = key.resource == NAMESPACES && targets.contains(key.name.as_str());
+            (is_target && *uid != object.stored.body["metadata"]["uid"])
+                .then_some((key.name.as_str(), uid))
         });
-        replaced
-            .map(|object| object.stored.key.name.as_str())
-            .filter(|name| targets.contains(name))
-            .collect()
-    }
-
-    /// Returns, as `resource/name`, the `live` objects that neither match the backup set nor are
-    /// owned by a workload that does. Children of a returned object are left out. In `live`, an
-    /// owner must come before its children.
-    pub(super) fn list_foreign_objects<'a>(
-        &'a self,
-        live: impl Iterator<Item = (&'a str, &'a Json)>,
-    ) -> Vec<String> {
-        let mut restored = BTreeSet::new();
-        let mut owners = BTreeSet::new();
-        for planned in &self.objects {
-            if let Some(live) = planned
-                .live
-                .as_ref()
-                .filter(|live| planned.has_same_content(live))
-            {
-                restored.insert(live["metadata"]["uid"].as_str());
-                // Only workloads count as owners: anyone can create a service account or a
-                // ConfigMap that matches the backup set.
-                if planned.stored.creation_stage() >= CreationStage::Workloads {
-                    owners.insert(live["metadata"]["uid"].as_str());
-                }
-            }
-        }
-
-        let mut foreign = Vec::new();
-        for (resource, object) in live {
-            let metadata = &object["metadata"];
-            let is_owned = items(&metadata["ownerReferences"])
-                .any(|owner| owners.contains(&owner["uid"].as_str()));
-            if !is_owned && !restored.contains(&metadata["uid"].as_str()) {
-                foreign.push(format!("{resource}/{}", to_text(&metadata["name"])));
-            }
-            if resource != "rolebindings" {
-                owners.insert(metadata["uid"].as_str());
-            }
-        }
-        foreign
+        replaced.collect()
     }
 
     /// Returns the objects that the restore writes, in the order of creation.

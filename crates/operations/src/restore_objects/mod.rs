@@ -4,6 +4,7 @@
 
 mod checks;
 mod decide;
+mod namespaces;
 mod notes;
 mod owners;
 mod pods;
@@ -29,6 +30,7 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
+const COMMAND: &str = "restore objects";
 /// The field manager of an object between its creation and its last patch. A later run recognizes
 /// half-restored objects by this name.
 const UNFINISHED: &str = "kopsrun-restore";
@@ -181,7 +183,7 @@ impl Operation for RestoreObjectsOptions {
     const WATCHES_KUBERNETES: bool = false;
 
     fn command(&self) -> &'static str {
-        "restore objects"
+        COMMAND
     }
 
     async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {

@@ -1,7 +1,7 @@
 //! The steps that write the objects, stage by stage, and then link them to their owners. A failed
 //! stage stops the later ones, so no workload starts without its data.
 
-use super::checks::{RBAC, format_list_path};
+use super::checks::format_list_path;
 use super::decide::{ObjectAction, PlannedObject, is_unfinished};
 use super::{ObjectRestore, UNFINISHED, pods, skip};
 use http::Method;
@@ -365,6 +365,10 @@ impl<'r> ConnectedRestore<'r> {
                 Err(why) if why.code() == 409 => Some(self.read_live(object).await?)
                     .filter(|live| is_unfinished(live) || object.has_same_content(live))
                     .ok_or_else(|| KubeError::Refused(format!("somebody else has just created {} with other content; --overwrite replaces it", object.stored.key)))?,
+                Ok(created) if object.stored.key.resource == NAMESPACES => {
+                    super::namespaces::record_creation(&self.restore.cx, &created);
+                    created
+                }
                 created => created?,
             },
             _ => return Ok(()),
@@ -384,7 +388,11 @@ impl<'r> ConnectedRestore<'r> {
     /// Returns true if the object is a namespace that contains RoleBindings.
     async fn has_role_bindings(&self, object: &PlannedObject) -> Result<bool, KubeError> {
         let key = &object.stored.key;
-        let path = format_list_path(RBAC, "rolebindings", &key.name);
+        let path = format_list_path(
+            "/apis/rbac.authorization.k8s.io/v1",
+            "rolebindings",
+            &key.name,
+        );
         Ok(key.resource == NAMESPACES
             && !live_objects::list_objects(self.kube, &path)
                 .await?
