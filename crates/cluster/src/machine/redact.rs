@@ -1,7 +1,7 @@
 //! Removes the secrets from a machine model, so that it can go into a bug report.
 //!
 //! Flags and settings keep their names. A value is kept only if it is plain, and if its name doesn't
-//! sound secret. In variables and configuration files, the name must also be a known one.
+//! sound secret. The name must also be a known one, or say what kind of value it has.
 //! Units, scripts, environment files and manifests lose their whole text.
 
 use super::{ComponentConfig, ComponentKind, ComponentState, MachineModel, config};
@@ -27,6 +27,11 @@ const SECRET_WORDS: [&str; 8] = [
 ];
 const PATH_WORDS: [&str; 4] = ["file", "dir", "path", "config"];
 
+/// The last words of the flags whose values are no secrets.
+const HARMLESS_KINDS: &str = "address addresses backend cgroups cidr controllers count deadline dns domain driver duration \
+    endpoint gates image interval ip ipv4 ipv6 issuer mode name override overrides period plugins port prefix range runtime seconds \
+    servers size threshold timeout ttl type types v";
+
 /// Returns true for text that consists of names, numbers, paths, and URLs without a login or a
 /// query.
 pub fn is_plain_text(text: &str) -> bool {
@@ -42,8 +47,33 @@ fn redact_value(name: &str, value: &str) -> String {
     let is_switch = matches!(value, "" | "true" | "false");
     let sounds_secret = SECRET_WORDS.iter().any(|word| name.contains(word));
 
-    if is_plain_text(value) && (is_path || is_switch || !sounds_secret) {
+    if is_plain_text(value) && !has_url_path(value) && (is_path || is_switch || !sounds_secret) {
         value.to_owned()
+    } else {
+        HIDDEN.to_owned()
+    }
+}
+
+/// Returns true if a URL in the value has a path, which may be a token.
+fn has_url_path(value: &str) -> bool {
+    let mut urls = value.split(',').filter_map(|url| url.split_once("://"));
+    urls.any(|(scheme, rest)| scheme != "unix" && rest.trim_end_matches('/').contains('/'))
+}
+
+/// Like [`redact_value`], for a flag that may be any program's. `name` is empty for a word that
+/// follows no flag.
+fn redact_flag(name: &str, value: &str) -> String {
+    let flag = name.trim_start_matches('-');
+    let kind = flag.rsplit(['-', '_']).next().unwrap_or_default();
+    let is_named_path = flag.is_empty()
+        || ["certificate", "key"].contains(&kind)
+        || PATH_WORDS.iter().any(|word| flag.contains(word));
+    let is_known = classify_flag(flag).is_some()
+        || HARMLESS_KINDS.split_whitespace().any(|known| known == kind)
+        || is_named_path && value.starts_with('/')
+        || ["", "true", "false"].contains(&value.to_ascii_lowercase().as_str());
+    if is_known {
+        redact_value(name, value)
     } else {
         HIDDEN.to_owned()
     }
@@ -64,13 +94,15 @@ fn redact_environment(environment: &mut BTreeMap<String, String>) {
 fn redact_process(process: &mut InspectedProcess) {
     // A word that is no flag may be the value of the flag before it.
     let mut flag = String::new();
-    for word in &mut process.argv {
+    for (index, word) in process.argv.iter_mut().enumerate() {
         // A word such as `--password hunter2` is a piece of a command line, not the name of a flag.
         let is_flag = word.starts_with('-') && word.split('=').next().is_some_and(is_plain_text);
-        if !is_flag {
-            *word = redact_value(&flag, word);
+        if index == 0 && !is_flag {
+            *word = redact_value("", word);
+        } else if !is_flag {
+            *word = redact_flag(&std::mem::take(&mut flag), word);
         } else if let Some((name, value)) = word.split_once('=') {
-            *word = format!("{name}={}", redact_value(name, value));
+            *word = format!("{name}={}", redact_flag(name, value));
         } else {
             flag.clone_from(word);
         }
@@ -80,7 +112,7 @@ fn redact_process(process: &mut InspectedProcess) {
 
 fn redact_config(config: &mut ComponentConfig) {
     for (name, value) in &mut config.flags {
-        *value = redact_value(name, value);
+        *value = redact_flag(name, value);
         if !is_plain_text(name) {
             HIDDEN.clone_into(name);
         }
@@ -191,6 +223,30 @@ mod tests {
             ),
         ] {
             assert_eq!(redact_value(name, value), value);
+        }
+    }
+
+    #[test]
+    fn a_flag_keeps_its_value_only_if_it_is_known_to_be_harmless() {
+        for (name, value) in [
+            ("--pwd", "hunter2"),
+            ("pin", "4711"),
+            ("login", "/hunter2"),
+            ("", "hunter2"),
+            ("hook-endpoint", "https://chat.example.org/hooks/hunter2"),
+        ] {
+            assert_eq!(redact_flag(name, value), HIDDEN, "{name}");
+        }
+
+        for (name, value) in [
+            ("--node-ip", "10.0.0.1"),
+            ("etcd-servers", "https://a:2379,https://b:2379/"),
+            ("container-runtime-endpoint", "unix:///run/crio/crio.sock"),
+            ("kubelet-client-certificate", "/etc/kubernetes/a.crt"),
+            ("initial-cluster-state", "existing"),
+            ("anonymous-auth", "True"),
+        ] {
+            assert_eq!(redact_flag(name, value), value);
         }
     }
 
