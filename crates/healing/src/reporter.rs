@@ -266,7 +266,9 @@ impl Reporter {
             ActionResult::Done => ("done", format!("{what}: done")),
             ActionResult::Replaced => ("done", format!("{what}: the machine was replaced")),
             ActionResult::Failed(why) => ("failed", format!("{what}: failed: {why}")),
-            ActionResult::Deferred(why) => ("deferred", format!("{what}: deferred: {why}")),
+            ActionResult::Deferred(why) | ActionResult::DataNeedNode(why) => {
+                ("deferred", format!("{what}: deferred: {why}"))
+            }
             ActionResult::GivenUp(why) => ("given-up", format!("{what}: aborted: {why}")),
             ActionResult::Vetoed => (
                 "vetoed",

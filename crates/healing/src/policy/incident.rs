@@ -7,6 +7,10 @@ use serde::{Deserialize, Serialize};
 /// If isolating a node still fails after this time, the incident needs manual action.
 const ISOLATION_LIMIT: SignedDuration = SignedDuration::from_mins(30);
 
+/// The age of an incident until which it waits for an application's data. Other nodes wait for its
+/// slot meanwhile.
+const DATA_LIMIT: SignedDuration = SignedDuration::from_mins(30);
+
 /// An incident of one node. It is stored before and after each action.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeIncident {
@@ -132,6 +136,9 @@ pub enum ActionResult {
     /// The action stopped for this reason before a point of no return. It resumes when the guards
     /// allow it again.
     Deferred(String),
+    /// Like [`Self::Deferred`], because an application's data need the node. That may last for ever,
+    /// and a tenant can cause it, so it ends with a call for manual action.
+    DataNeedNode(String),
 }
 
 impl NodeIncident {
@@ -150,8 +157,13 @@ impl NodeIncident {
                 .map_or(SignedDuration::ZERO, |step| step.wait)
         };
         let kind = |step: usize| steps.get(step).map(|step| step.remedy.kind());
-        if matches!(ended, ActionResult::Deferred(_)) {
-            return Some(self);
+        match ended {
+            ActionResult::DataNeedNode(why) if now.duration_since(self.since) > DATA_LIMIT => {
+                self.phase = IncidentPhase::NeedsHuman { why: why.clone() };
+                return Some(self);
+            }
+            ActionResult::Deferred(_) | ActionResult::DataNeedNode(_) => return Some(self),
+            _ => {}
         }
 
         // An operator's request covers only the first step, so it outlasts only the isolation.

@@ -109,6 +109,8 @@ impl HttpProber {
 
         let client = trusted
             .and_then(client_builder)
+            // The nodes are in the operator's own network.
+            .map(ClientBuilder::no_proxy)
             .and_then(ClientBuilder::build)
             .map_err(|error| innermost_reason(&error))?;
         clients.insert(ca.to_owned(), client.clone());

@@ -154,7 +154,7 @@ impl Remediator {
             .then_some(ActionResult::Vetoed)
     }
 
-    /// Returns `Deferred` if the action would destroy a last copy of an application's data, or would
+    /// Returns `DataNeedNode` if the action would destroy a last copy of an application's data, or would
     /// stop the only copy from which the missing ones can be rebuilt.
     async fn find_needed_copy(
         &self,
@@ -168,7 +168,7 @@ impl Remediator {
             data_gate::check_rebuild_sources(&self.site, kube, sick_node.name).await
         };
         let why = checked.err()?;
-        Some(ActionResult::Deferred(format!(
+        Some(ActionResult::DataNeedNode(format!(
             "{}; to go on at the risk of these data, name them in `{KOPSRUN_IGNORED_COPIES}`",
             why.message
         )))
@@ -349,7 +349,10 @@ impl Remediator {
             RemedyKind::Reboot(cloud) => self.reboot(sick_node, cloud.as_deref()).await,
             RemedyKind::Replace(cloud) => {
                 let ended = self.replace(sick_node, cloud, step.wait).await;
-                if !matches!(ended, Ok(ActionResult::Deferred(_))) {
+                if !matches!(
+                    ended,
+                    Ok(ActionResult::Deferred(_) | ActionResult::DataNeedNode(_))
+                ) {
                     self.forget(sick_node).await;
                 }
                 ended

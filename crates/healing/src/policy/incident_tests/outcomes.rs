@@ -35,6 +35,20 @@ impl TestFleet {
 }
 
 #[test]
+fn data_that_keep_needing_a_node_call_a_person_and_free_the_slot() {
+    let is_in_flight = |minutes| {
+        let mut fleet = TestFleet::new();
+        fleet.incident("worker1", IncidentPhase::Acting { step: 0 });
+        let mut record = fleet.records["worker1"].clone();
+        record.since = ago(minutes);
+        let ended = ActionResult::DataNeedNode("the only copy".to_owned());
+        let record = record.after_action(&ended, &[], fleet.around.now);
+        record.expect("it is open").phase.in_flight()
+    };
+    assert_eq!([is_in_flight(29), is_in_flight(31)], [true, false]);
+}
+
+#[test]
 fn a_replaced_node_that_is_healthy_goes_back_into_service() {
     let mut fleet = TestFleet::after_replacement();
     let healthy = fleet.observation("worker1");
