@@ -182,6 +182,10 @@ impl HostPower {
         })
     }
 
+    pub fn switch_limit(&self) -> std::time::Duration {
+        self.device.control.switch_limit()
+    }
+
     pub fn device_name(&self) -> &str {
         self.device.control.name()
     }

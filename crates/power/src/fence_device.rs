@@ -2,7 +2,7 @@
 
 use crate::clouds::CloudSettings;
 use crate::fence_agent::FenceAgent;
-use crate::http::CloudHttpClient;
+use crate::http::{CloudHttpClient, DeviceTrust};
 use crate::redfish::RedfishClient;
 use crate::{CloudError, PowerControl};
 use jiff::SignedDuration;
@@ -105,10 +105,14 @@ fn open_redfish(
         .transpose()?;
     let http = match (&fence["validate_certs"], &ca) {
         (Value::Null | Value::Bool(true), Some(ca)) => {
-            CloudHttpClient::with_only(REDFISH_TIMEOUT, ca.as_bytes())?
+            CloudHttpClient::for_device(REDFISH_TIMEOUT, DeviceTrust::Only(ca.as_bytes()))?
         }
-        (Value::Null | Value::Bool(true), None) => CloudHttpClient::new(REDFISH_TIMEOUT, None)?,
-        (Value::Bool(false), None) => CloudHttpClient::without_validation(REDFISH_TIMEOUT)?,
+        (Value::Null | Value::Bool(true), None) => {
+            CloudHttpClient::for_device(REDFISH_TIMEOUT, DeviceTrust::System)?
+        }
+        (Value::Bool(false), None) => {
+            CloudHttpClient::for_device(REDFISH_TIMEOUT, DeviceTrust::Anything)?
+        }
         _ => {
             return Err(CloudError::Settings(
                 "`validate_certs` must be true, or false without `ca`".to_owned(),

@@ -42,6 +42,16 @@ pub(super) struct CloudResponse {
     body: Vec<u8>,
 }
 
+/// The certificates that a BMC may present.
+#[derive(Clone, Copy)]
+pub(super) enum DeviceTrust<'a> {
+    System,
+    /// Those of the operator's own CAs, in PEM. No public CA may vouch for the device.
+    Only(&'a [u8]),
+    /// The certificate of its factory names no address.
+    Anything,
+}
+
 impl CloudHttpClient {
     pub(super) fn new(
         timeout: SignedDuration,
@@ -50,22 +60,22 @@ impl CloudHttpClient {
         Self::from_builder(timeout, client_builder(TrustedCas::SystemAnd(authorities)))
     }
 
-    /// For a BMC with a CA of the operator's. No public CA may vouch for it.
-    pub(super) fn with_only(
+    /// For a BMC. It lies in the operator's own network, so no proxy is used.
+    pub(super) fn for_device(
         timeout: SignedDuration,
-        authorities: &[u8],
+        trust: DeviceTrust<'_>,
     ) -> Result<Self, CloudError> {
-        let cas = reqwest::Certificate::from_pem_bundle(authorities);
-        Self::from_builder(timeout, cas.map(TrustedCas::Only).and_then(client_builder))
-    }
-
-    /// For a BMC with the certificate of its factory, which names no address.
-    pub(super) fn without_validation(timeout: SignedDuration) -> Result<Self, CloudError> {
-        let builder = client_builder(TrustedCas::SystemAnd(None));
-        Self::from_builder(
-            timeout,
-            builder.map(|builder| builder.tls_danger_accept_invalid_certs(true)),
-        )
+        let with_system_cas = || client_builder(TrustedCas::SystemAnd(None));
+        let builder = match trust {
+            DeviceTrust::System => with_system_cas(),
+            DeviceTrust::Only(pem) => reqwest::Certificate::from_pem_bundle(pem)
+                .map(TrustedCas::Only)
+                .and_then(client_builder),
+            DeviceTrust::Anything => {
+                with_system_cas().map(|builder| builder.tls_danger_accept_invalid_certs(true))
+            }
+        };
+        Self::from_builder(timeout, builder.map(reqwest::ClientBuilder::no_proxy))
     }
 
     fn from_builder(

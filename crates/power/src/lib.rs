@@ -21,6 +21,7 @@ pub use fence_device::{FenceDevice, is_same_uuid};
 use clouds::CloudMachine;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// What a device says about a machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +50,11 @@ pub trait PowerControl: Send + Sync {
         machine: &'a CloudMachine,
         is_on: bool,
     ) -> BoxFuture<'a, Result<(), CloudError>>;
+
+    /// Returns the time that the device may take to report a state that it has accepted.
+    fn switch_limit(&self) -> Duration {
+        Duration::from_mins(1)
+    }
 
     /// The SMBIOS UUID of the machine. None: the device doesn't tell.
     fn read_uuid(&self) -> BoxFuture<'_, Result<Option<String>, CloudError>> {

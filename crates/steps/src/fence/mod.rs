@@ -21,8 +21,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const PAUSE: Duration = Duration::from_secs(1);
-/// The time that a power device may take to report a state that it has accepted.
-const SWITCH_LIMIT: Duration = Duration::from_secs(60);
 
 /// The state into which a machine is switched.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -217,7 +215,7 @@ pub async fn switch_power(
         refusal.unwrap_or_else(|| {
             OperationError::new(format!(
                 "{why}, {} s after the request",
-                SWITCH_LIMIT.as_secs()
+                power.switch_limit().as_secs()
             ))
         })
     };
@@ -225,7 +223,7 @@ pub async fn switch_power(
         .until(
             &format!("{host} to be {}", describe_state(&wanted)),
             PAUSE,
-            SWITCH_LIMIT,
+            power.switch_limit(),
             probe,
             on_timeout,
         )

@@ -152,6 +152,11 @@ impl MagnumCloud {
 }
 
 impl PowerControl for MagnumCloud {
+    /// Nova first gives a hung guest 60 s to shut down: its setting `shutdown_timeout`.
+    fn switch_limit(&self) -> std::time::Duration {
+        std::time::Duration::from_mins(3)
+    }
+
     fn name(&self) -> &str {
         &self.name
     }
