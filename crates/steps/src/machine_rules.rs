@@ -32,6 +32,8 @@ pub struct KubeletMachine {
     pub lacks_socket_annotation: bool,
     /// True if dnf's versionlock would prevent the installation of the new packages.
     pub has_version_lock: bool,
+    /// True if the machine keeps a CRI-O of an older minor version than the new kubelet's.
+    pub has_older_crio: bool,
     pub has_selinux: bool,
     pub has_containerd_format_1: bool,
     pub has_removed_containerd_settings: bool,
@@ -75,7 +77,14 @@ const LATER: u32 = u32::MAX;
 /// The newest minor version whose release notes were read for these rules.
 pub const NEWEST_KNOWN_MINOR: u32 = 37;
 
-const RULES: [MachineRule; 14] = [
+const RULES: [MachineRule; 15] = [
+    // https://github.com/cri-o/cri-o#compatibility-matrix-cri-o--kubernetes
+    MachineRule {
+        minors: 0..=LATER,
+        applies: |machine| machine.has_older_crio,
+        refuses: false,
+        text: "keeps a CRI-O of an older minor version, which should follow Kubernetes; add the new version's package source, and patch the package cri-o",
+    },
     // apt's holds need no rule: they are lifted and set again. A dnf lock names its version, so dnf
     // would later go back to that version.
     MachineRule {

@@ -297,6 +297,11 @@ fn describe_machine(
     let info = node.and_then(|node| system_info(node).use_for_this_node_only());
     let runtime = info.map(|info| info.container_runtime_version.as_str());
     let containerd = runtime.and_then(|runtime| runtime.strip_prefix("containerd://"));
+    let crio = runtime.and_then(|runtime| ReleaseVersion::parse(runtime.strip_prefix("cri-o://")?));
+    let has_older_crio = !matches!(target.provisioner, NodeProvisioner::Kubespray(_))
+        && crio
+            .zip(route.last())
+            .is_some_and(|(own, goal)| own.minor < goal.minor);
     let keeps_containerd = target.next_containerd.is_none();
     let by_kubeadm = target.provisioner == NodeProvisioner::Kubeadm;
     let flags = list_next_flags(setup, &target.provisioner, route);
@@ -327,6 +332,7 @@ fn describe_machine(
         skips_kubeadm: by_kubeadm && skips_minor,
         lacks_socket_annotation: needs_annotation && lacks_annotation,
         has_version_lock: by_kubeadm && setup.has_version_lock,
+        has_older_crio,
         has_selinux: setup.has_selinux,
         has_containerd_format_1: keeps_containerd && setup.has_containerd_format_1,
         has_removed_containerd_settings: keeps_containerd && setup.has_removed_containerd_settings,
