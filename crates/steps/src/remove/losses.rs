@@ -299,9 +299,10 @@ impl RemoveFacts {
         .hint(advise_abandoning()))
     }
 
-    /// Refuses a drain that would never end. The pods of a machine that is gone need no eviction.
+    /// Refuses a drain that would never end. The pods of a machine that is gone need no eviction,
+    /// also while Kubernetes still takes them for Ready.
     pub(super) fn check_budgets(&self, options: &RemoveOptions) -> Result<(), OperationError> {
-        if self.machine_is_gone() {
+        if self.machine_is_gone() || self.other_machine {
             return Ok(());
         }
         drain::refuse_endless_drain(&self.at_stake.outlook, &options.drain)

@@ -34,6 +34,17 @@ fn steps(facts: &RemoveFacts, options: &RemoveOptions) -> Vec<String> {
 }
 
 #[test]
+fn a_budget_holds_up_only_a_machine_that_still_runs() {
+    let mut facts = worker();
+    let waits = &mut facts.at_stake.outlook.endless_waits;
+    waits.insert("it requires all pods".to_owned());
+    assert!(refused(&facts, &RemoveOptions::default()).contains("for ever"));
+
+    facts.other_machine = true;
+    assert!(facts.check_budgets(&remove()).is_ok());
+}
+
+#[test]
 fn a_node_goes_only_when_its_kubelet_cannot_come_back() {
     assert_eq!(
         steps(&worker(), &remove()),
