@@ -26,7 +26,6 @@ download() { # packages
   # apt refuses until dpkg has finished, and that waits for the drain.
   ! is_interrupted || return 0
   case $manager in apt) upgrade --download-only "$@" ;; dnf) upgrade --downloadonly "$@" ;; esac >/dev/null
-  [ "$manager" = dnf ] || require_room --only-upgrade install "$@"
 }
 
 # apt forgets the hold of a package that it upgrades.

@@ -4,7 +4,9 @@
     cmd: |
       {{ kopsrun_apt_functions }}
       {{ lookup('file', 'packages.sh') }}
-      download {{ patch_packages | map('quote') | join(' ') }}
+      set -- {{ patch_packages | map('quote') | join(' ') }}
+      download "$@"
+      [ "$manager" = dnf ] || require_room --only-upgrade install "$@"
   environment:
     - manager: "{{ patch_manager }}"
       named: "{{ patch_named_packages | join(' ') }}"
