@@ -50,7 +50,7 @@ pub(super) fn run(args: &ResumeArgs, context: &CommandContext) -> Result<u8, Cli
         },
     };
     let id = journal::find_outermost(&root, id);
-    let (meta, _) = journal::open(&root, &id)?;
+    let meta = journal::visit_events(&root, &id, drop)?;
 
     if meta.is_repeated() {
         return repeat(&root, &meta, context);
@@ -91,7 +91,7 @@ pub(super) fn run(args: &ResumeArgs, context: &CommandContext) -> Result<u8, Cli
     // A confirmation that is stored in the run record stays valid.
     mode.yes |= args.yes;
     let observer = Some(run_record::observer(&meta, context)?);
-    let (run, _) = RecordedRun::reopen(&root, &id, &run_record::user(context), observer)?;
+    let run = RecordedRun::reopen(&root, &id, &run_record::user(context), observer)?;
     run_request(&request, mode, &site, run, context)
 }
 

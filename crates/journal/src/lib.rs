@@ -27,7 +27,7 @@ pub use event::{
 };
 pub use load::{
     LoadError, RunState, RunSummary, alive, find, find_outermost, is_dead, is_name, list, list_old,
-    list_since, open, read_outline, remove, summary,
+    list_since, open, read_outline, remove, summary, visit_events,
 };
 pub use lock::{FileLock, LockError, LockHolder};
 pub use run::{EventObserver, RecordedRun, RunError, RunMeta, adopt, new_id, shorten_line};

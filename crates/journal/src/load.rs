@@ -5,7 +5,7 @@ use super::run::{RunError, RunMeta, time_in_name};
 use jiff::Timestamp;
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 /// Why a record can't be used.
@@ -38,10 +38,10 @@ fn list_known_runs(known: &[String]) -> String {
     }
 }
 
-pub(super) struct LoadedRun {
-    pub(super) records: Vec<EventRecord>,
-    /// Length of the file up to the end of the last whole line.
-    pub(super) whole: u64,
+/// The size of a record's events, without a torn last line.
+pub(super) struct RecordSize {
+    pub(super) events: u64,
+    pub(super) bytes: u64,
 }
 
 pub(super) fn meta(dir: &Path) -> Result<RunMeta, LoadError> {
@@ -57,31 +57,41 @@ pub(super) fn meta(dir: &Path) -> Result<RunMeta, LoadError> {
     })
 }
 
-pub(super) fn events(path: &Path) -> Result<LoadedRun, LoadError> {
-    let bytes = fs::read(path).map_err(|source| LoadError::Io {
+/// Gives each event to `visit`. Only one is in memory at a time.
+pub(super) fn events(
+    path: &Path,
+    mut visit: impl FnMut(EventRecord),
+) -> Result<RecordSize, LoadError> {
+    let unreadable = |source| LoadError::Io {
         path: path.to_owned(),
         source,
-    })?;
-    let whole = bytes.iter().rposition(|b| *b == b'\n').map_or(0, |i| i + 1);
-    let mut records = Vec::new();
+    };
+    let mut file = BufReader::new(File::open(path).map_err(unreadable)?);
     let mut legal = StepTransitions::default();
-    for (index, line) in bytes[..whole].split_inclusive(|b| *b == b'\n').enumerate() {
-        let record: EventRecord = serde_json::from_slice(line).map_err(|e| LoadError::Syntax {
+    let mut bytes = 0;
+    let mut text = Vec::new();
+    for line in 1.. {
+        text.clear();
+        file.read_until(b'\n', &mut text).map_err(unreadable)?;
+        if !text.ends_with(b"\n") {
+            break;
+        }
+
+        let record: EventRecord = serde_json::from_slice(&text).map_err(|e| LoadError::Syntax {
             path: path.to_owned(),
-            line: index + 1,
+            line,
             reason: e.to_string(),
         })?;
         legal.accept(&record).map_err(|reason| LoadError::Illegal {
             path: path.to_owned(),
-            line: index + 1,
+            line,
             reason,
         })?;
-        records.push(record);
+        bytes += text.len() as u64;
+        visit(record);
     }
-    Ok(LoadedRun {
-        records,
-        whole: whole as u64,
-    })
+    let events = legal.next;
+    Ok(RecordSize { events, bytes })
 }
 
 /// The rules that any record of the engine obeys, whatever happened to its process.
@@ -363,10 +373,23 @@ pub fn remove(root: &Path, id: &str) -> Result<(), RunError> {
 /// # Errors
 /// `id` matches no run or several, or the record is unreadable or corrupt.
 pub fn open(root: &Path, id: &str) -> Result<(RunMeta, Vec<EventRecord>), RunError> {
-    let id = find(root, id)?;
-    let dir = root.join(id);
-    let records = events(&dir.join("events.jsonl"))?.records;
-    Ok((meta(&dir)?, records))
+    let mut records = Vec::new();
+    let meta = visit_events(root, id, |record| records.push(record))?;
+    Ok((meta, records))
+}
+
+/// Like [`open`], but keeps no event in memory. A long play has millions.
+///
+/// # Errors
+/// See [`open`]. `visit` has then seen the events before the fault.
+pub fn visit_events(
+    root: &Path,
+    id: &str,
+    visit: impl FnMut(EventRecord),
+) -> Result<RunMeta, RunError> {
+    let dir = root.join(find(root, id)?);
+    events(&dir.join("events.jsonl"), visit)?;
+    Ok(meta(&dir)?)
 }
 
 /// Reads the record in `dir` without the events of single tasks, which are nearly all of a long run. The last event is always there.

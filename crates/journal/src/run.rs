@@ -229,7 +229,7 @@ impl RecordedRun {
         Ok(run)
     }
 
-    /// Resumes a run whose process has ended, and returns it with its earlier events.
+    /// Resumes a run whose process has ended.
     ///
     /// # Errors
     /// The run is still running, or its record is corrupt or can't be read or written.
@@ -238,7 +238,7 @@ impl RecordedRun {
         id: &str,
         user: &str,
         observer: Option<EventObserver>,
-    ) -> Result<(Self, Vec<EventRecord>), RunError> {
+    ) -> Result<Self, RunError> {
         let dir = root.join(id);
         let path = dir.join("events.jsonl");
         let file = OpenOptions::new()
@@ -251,10 +251,10 @@ impl RecordedRun {
             Err(TryLockError::Error(source)) => return Err(RunError::Io { path, source }),
         }
         let meta = load::meta(&dir)?;
-        let loaded = load::events(&path)?;
+        let size = load::events(&path, drop)?;
         // A torn last line was never synced, so nobody acted on it: the record ends before it.
-        file.set_len(loaded.whole).map_err(RunError::io(&path))?;
-        let run = Self::assemble(dir, meta, file, loaded.records.len() as u64, observer);
+        file.set_len(size.bytes).map_err(RunError::io(&path))?;
+        let run = Self::assemble(dir, meta, file, size.events, observer);
         run.emit_synced(RunEvent::RunResumed {
             user: user.to_owned(),
             host: rustix::system::uname()
@@ -265,7 +265,7 @@ impl RecordedRun {
             version: env!("CARGO_PKG_VERSION").to_owned(),
         })
         .map_err(RunError::io(&path))?;
-        Ok((run, loaded.records))
+        Ok(run)
     }
 
     fn assemble(

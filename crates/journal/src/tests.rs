@@ -110,8 +110,7 @@ fn killed_run_is_detected_and_resumes_after_a_torn_line() {
         RunState::Killed
     );
     assert!(is_dead(root.path(), &id));
-    let (run, before) = RecordedRun::reopen(root.path(), &id, "me", None).expect("reopens");
-    assert_eq!(before.len(), 2);
+    let run = RecordedRun::reopen(root.path(), &id, "me", None).expect("reopens");
     for event in [step("a"), done("a"), finished()] {
         run.emit_synced(event).expect("written");
     }

@@ -289,14 +289,18 @@ impl ClusterService {
             return Err(ApiError::conflict(format!("run {id} has already ended")));
         }
         let wanted = run.meta.id.clone();
-        let (meta, records) = self
-            .records(move |root| kopsrun_journal::open(root, &wanted))
-            .await?;
-        let pid = records.iter().rev().find_map(|record| match &record.event {
-            RunEvent::RunStarted { pid, .. } | RunEvent::RunResumed { pid, .. } => Some(*pid),
-            _ => None,
-        });
-        let pid = i32::try_from(pid.unwrap_or(meta.pid))
+        let find_pid = move |root: &std::path::Path| {
+            let mut last = None;
+            let meta = kopsrun_journal::visit_events(root, &wanted, |record| {
+                if let RunEvent::RunStarted { pid, .. } | RunEvent::RunResumed { pid, .. } =
+                    record.event
+                {
+                    last = Some(pid);
+                }
+            });
+            meta.map(|meta| last.unwrap_or(meta.pid))
+        };
+        let pid = i32::try_from(self.records(find_pid).await?)
             .ok()
             .and_then(Pid::from_raw);
         let pid = pid.ok_or_else(|| ApiError::conflict("the process ID of the run is unknown"))?;

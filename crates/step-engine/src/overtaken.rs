@@ -152,7 +152,7 @@ pub(crate) fn close_run(runs: &Path, run: &RunSummary, current: &RunMeta) -> std
     }
 
     let reopened = RecordedRun::reopen(runs, &run.meta.id, &current.user, None);
-    let (record, _) = reopened.map_err(std::io::Error::other)?;
+    let record = reopened.map_err(std::io::Error::other)?;
     record.emit_synced(RunEvent::RunFinished {
         end: RunEnd::Failed,
         exit_code: 2,

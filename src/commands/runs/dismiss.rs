@@ -43,13 +43,15 @@ pub(super) fn run(args: &DismissRunArgs, context: &CommandContext) -> Result<u8,
             return dismiss_remote(args, &site, entry, context);
         }
     };
-    let (meta, records) = journal::open(&root, &id)?;
+    let mut has_steps = false;
+    let mut has_plan = false;
+    let meta = journal::visit_events(&root, &id, |record| {
+        has_steps |= matches!(record.event, RunEvent::StepStarted { .. });
+        has_plan |= matches!(record.event, RunEvent::Plan { .. });
+    })?;
     let id = &meta.id;
     journal::summary(&root, id).map_or(Ok(()), |run| require_unfinished(&run))?;
 
-    let events = || records.iter().map(|record| &record.event);
-    let has_steps = events().any(|event| matches!(event, RunEvent::StepStarted { .. }));
-    let has_plan = events().any(|event| matches!(event, RunEvent::Plan { .. }));
     if has_steps {
         let finish = suggest_command("finish it", "kopsrun resume").value(&id);
         confirm_dismissal(args, id, finish, context)?;
@@ -67,7 +69,7 @@ pub(super) fn run(args: &DismissRunArgs, context: &CommandContext) -> Result<u8,
     let mut children = journal::list_since(&root, meta.started)?;
     children.retain(|run| run.meta.parent.as_ref() == Some(id) && run.is_unfinished());
     for id in children.iter().map(|run| &run.meta.id).chain([id]) {
-        let (run, _) = RecordedRun::reopen(&root, id, &user, None)?;
+        let run = RecordedRun::reopen(&root, id, &user, None)?;
         keys.extend(list_shared_intents(run.dir()));
         run.emit_synced(RunEvent::RunFinished {
             end,

@@ -16,7 +16,7 @@ use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::values::parse_time;
-use crate::journal::{self, RunEnd, RunState};
+use crate::journal::{self, EventRecord, RunEnd, RunState};
 use crate::output::color::LineTone;
 use crate::output::operation::{OperationRenderer, OperationStyle};
 use crate::output::report::{ReportText, format_age};
@@ -153,19 +153,27 @@ fn state_tone(state: RunState) -> LineTone {
 
 fn show(id: &str, operation: &OperationArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let id = &history::resolve_last(id, operation, context)?;
-    let (meta, events) = match journal::open(&run_record::root(&operation.records, context), id) {
-        Ok(record) => record,
+    let root = run_record::root(&operation.records, context);
+    // A corrupt record is refused before any of it is shown.
+    let meta = match journal::visit_events(&root, id, drop) {
+        Ok(meta) => meta,
         Err(why) => {
             let (_, entry) = history::find_remote_run(id, why, operation, context)?;
             return history::show_entry(&entry, context);
         }
     };
     if context.format == OutputFormat::Json {
-        for event in &events {
+        let print = |event: &EventRecord| {
             let line = serde_json::to_string(event).map_err(CliFailure::internal)?;
-            context.print(&format!("{}{line}\n", context.line_begin()))?;
-        }
-        return Ok(0);
+            context.print(&format!("{}{line}\n", context.line_begin()))
+        };
+        let mut printed = Ok(());
+        journal::visit_events(&root, &meta.id, |event| {
+            if printed.is_ok() {
+                printed = print(&event);
+            }
+        })?;
+        return printed.map(|()| 0);
     }
 
     context.print(&format!(
@@ -183,9 +191,7 @@ fn show(id: &str, operation: &OperationArgs, context: &CommandContext) -> Result
         };
         let mut renderer =
             OperationRenderer::new(io::stdout(), style, Some(&meta.id), &meta.command);
-        for event in &events {
-            renderer.draw(event);
-        }
+        journal::visit_events(&root, &meta.id, |event| renderer.draw(&event))?;
         return Ok(0);
     }
 
@@ -194,10 +200,9 @@ fn show(id: &str, operation: &OperationArgs, context: &CommandContext) -> Result
         Box::new(io::stderr()),
         context.style(false)?,
     );
-    for event in &events {
-        if renderer.draw(event).is_err() {
-            break;
-        }
-    }
+    let mut is_open = true;
+    journal::visit_events(&root, &meta.id, |event| {
+        is_open = is_open && renderer.draw(&event).is_ok();
+    })?;
     Ok(0)
 }

@@ -409,7 +409,7 @@ impl SimulatedOperator {
             return (id(self.typed), Box::new(NullSink));
         };
         if self.world.roll(2) == 0
-            && let Ok((run, _)) = RecordedRun::reopen(runs, &id(self.typed), "root", None)
+            && let Ok(run) = RecordedRun::reopen(runs, &id(self.typed), "root", None)
         {
             return (id(self.typed), Box::new(run));
         }
