@@ -140,7 +140,8 @@ impl StateRecording {
             return Err(OperationError::new("the time of the report is impossible"));
         }
 
-        let inventory = Arc::new(self.build_inventory().map_err(OperationError::new)?);
+        let inventory = Inventory::from_names(self.hosts.keys(), &self.groups);
+        let inventory = Arc::new(inventory.map_err(|fault| OperationError::new(fault.message))?);
         let hosts = self.hosts.clone();
         let read_variable = move |host: &str, name: &str| {
             let host = hosts.get(host);
@@ -172,21 +173,6 @@ impl StateRecording {
             site.record_address(name, host.observed);
         }
         Ok(site)
-    }
-
-    fn build_inventory(&self) -> Result<Inventory, String> {
-        let mut inventory = Inventory::default();
-        for host in self.hosts.keys() {
-            let added = inventory.add_host(host, Default::default());
-            added.map_err(|fault| fault.message)?;
-        }
-        for (group, hosts) in &self.groups {
-            for host in hosts {
-                let added = inventory.add_to_group(group, host);
-                added.map_err(|fault| fault.message)?;
-            }
-        }
-        Ok(inventory)
     }
 }
 

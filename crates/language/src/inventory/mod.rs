@@ -28,7 +28,7 @@ use precedence::GroupVarsPlace;
 pub use precedence::GroupVarsSource;
 use reader::SourceReader;
 pub use settings::{BrokenSourcePolicy, InventorySettings, RunProgram, SYSTEM_INVENTORY};
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, RwLock};
 
@@ -501,6 +501,33 @@ impl Inventory {
         }
         self.reconcile_after_change()?;
         Ok(changed)
+    }
+
+    /// Returns an inventory without variables. It takes linear time, unlike a call of
+    /// [`Self::add_host`] for each host.
+    pub fn from_names<'a>(
+        hosts: impl Iterator<Item = &'a String>,
+        groups: &BTreeMap<String, Vec<String>>,
+    ) -> Result<Self, Diagnostic> {
+        let mut inventory = Self::default();
+        let place = SourceLocation::file(Path::new("add_host"));
+        for host in hosts {
+            inventory.edit_graph().add_host(host, "all", &place);
+        }
+        for (group, hosts) in groups.iter().filter(|(_, hosts)| !hosts.is_empty()) {
+            let graph = inventory.edit_graph();
+            graph.add_group(group);
+            for host in hosts {
+                if !graph.hosts.contains_key(host.as_str()) {
+                    return Err(Diagnostic::new(format!(
+                        "host `{host}` isn't in the inventory"
+                    )));
+                }
+                graph.add_host(host, group, &place);
+            }
+        }
+        inventory.reconcile_after_change()?;
+        Ok(inventory)
     }
 
     /// Adds a group (`group_by`); nothing happens when it exists.
