@@ -455,10 +455,23 @@ pub(super) fn read_signed(
 /// The largest size of a manifest, in bytes.
 pub(super) const MAX_MANIFEST_BYTES: u64 = 256 << 20;
 
-/// Reads at most [`MAX_MANIFEST_BYTES`] bytes of a regular file. Returns `None` if it doesn't exist.
+/// Refuses a manifest or a signature that is too large. A part of it would look forged.
+pub(super) fn require_small(size: u64) -> io::Result<()> {
+    if size <= MAX_MANIFEST_BYTES {
+        return Ok(());
+    }
+    let why = format!(
+        "it is larger than the limit of {} MiB",
+        MAX_MANIFEST_BYTES >> 20
+    );
+    Err(io::Error::new(io::ErrorKind::FileTooLarge, why))
+}
+
+/// Reads a regular file of at most [`MAX_MANIFEST_BYTES`] bytes. Returns `None` if it doesn't exist.
 pub(super) fn read_small(path: &Path) -> Result<Option<Vec<u8>>, BackupError> {
     let mut text = Vec::new();
     match open_regular(path).and_then(|file| {
+        require_small(file.metadata()?.len())?;
         io::Read::read_to_end(&mut io::Read::take(file, MAX_MANIFEST_BYTES), &mut text)
     }) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -232,6 +232,19 @@ fn unwanted_sets_are_skipped() {
 }
 
 #[test]
+fn a_manifest_above_the_limit_is_named_as_such() {
+    let root = tempfile::tempdir().expect("a directory");
+    let manifest = set(root.path(), &authority()).dir.join("manifest.json");
+    let file = fs::File::options().write(true).open(manifest);
+    file.expect("open").set_len(257 << 20).expect("longer");
+
+    let found = list(&directory(root.path())).expect("listed");
+
+    let why = found.damaged[0].1.to_string();
+    assert!(why.contains("larger than the limit of 256 MiB"), "{why}");
+}
+
+#[test]
 fn damaged_set_is_reported_and_hides_no_other() {
     let root = tempfile::tempdir().expect("a directory");
     set(root.path(), &authority());

@@ -268,6 +268,7 @@ async fn download_small_file(
     };
     let path = scratch.entry(&object.set).entry(&object.file);
     let mut into = tokio::fs::File::create(path).await?;
-    tokio::io::copy(&mut from.take(MAX_MANIFEST_BYTES), &mut into).await?;
+    // One byte more, so that the reader refuses this set alone.
+    tokio::io::copy(&mut from.take(MAX_MANIFEST_BYTES + 1), &mut into).await?;
     Ok(())
 }

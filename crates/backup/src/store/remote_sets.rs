@@ -5,6 +5,7 @@ use super::pending_transfer::{self, TransferNote};
 use super::{BackupStore, is_plain};
 use crate::backup_set::{
     BackupSet, MANIFEST, MAX_MANIFEST_BYTES, parse_manifest, prepare_private, private_file,
+    require_small,
 };
 use crate::error::{BackupError, if_there};
 use crate::manifest::SetManifest;
@@ -27,9 +28,10 @@ pub(super) async fn read_small_file(
     let mut text = Vec::new();
     let reader = store.read(set, file).await?;
     reader
-        .take(MAX_MANIFEST_BYTES)
+        .take(MAX_MANIFEST_BYTES + 1)
         .read_to_end(&mut text)
         .await?;
+    require_small(text.len() as u64)?;
     Ok(text)
 }
 
@@ -185,9 +187,7 @@ pub(super) async fn download_file(
     let mut into = tokio::fs::File::from_std(private_file(path)?);
 
     // Read one byte more than expected, to detect a file that is too long.
-    let limit = file
-        .size()
-        .map_or(MAX_MANIFEST_BYTES, |size| size.saturating_add(1));
+    let limit = file.size().unwrap_or(MAX_MANIFEST_BYTES).saturating_add(1);
     tokio::io::copy(&mut (&mut from).take(limit), &mut into)
         .await
         .map_err(&failed)?;

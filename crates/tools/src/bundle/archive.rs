@@ -127,7 +127,14 @@ fn read_manifest(path: &Path) -> io::Result<BundleManifest> {
     let first = first.filter(|entry| *entry.path_bytes() == *MANIFEST.as_bytes());
     let first =
         first.ok_or_else(|| io::Error::other(format!("it doesn't begin with {MANIFEST}")))?;
-    let text = io::BufReader::new(first.take(MANIFEST_LIMIT));
+    if first.size() > MANIFEST_LIMIT {
+        let why = format!(
+            "its {MANIFEST} is larger than the limit of {} MiB",
+            MANIFEST_LIMIT >> 20
+        );
+        return Err(io::Error::other(why));
+    }
+    let text = io::BufReader::new(first);
     let manifest: BundleManifest = serde_json::from_reader(text)?;
 
     match manifest.format {
