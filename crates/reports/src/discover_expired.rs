@@ -8,7 +8,7 @@ use kopsrun_cluster::etcd::etcd_settings::host_of;
 use kopsrun_cluster::machine::{ComponentKind, ComponentState};
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_facts::etcd::etcd_service::EtcdService;
-use kopsrun_facts::etcd::stored_data;
+use kopsrun_facts::etcd::{locate_database, stored_data};
 use kopsrun_facts::machine::read_machine;
 use kopsrun_language::inventory::import::{ImportedInventory, ImportedMachine};
 use kopsrun_step_engine::cluster_site::ClusterSite;
@@ -36,7 +36,7 @@ pub async fn discover_expired(
     };
     let mut machines = Vec::new();
     if let Some(service) = EtcdService::read(&remote).await? {
-        let path = format!("{}/member/snap/db", service.data_dir());
+        let path = locate_database(service.data_dir());
         let stored = stored_data::database(site, host, &path).await?;
         let stored = stored.map_err(|why| OperationError::new(format!("{host}: {why}")))?;
         for (name, url) in &stored.peers {

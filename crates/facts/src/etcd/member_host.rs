@@ -213,7 +213,7 @@ impl RestoreHost {
 
     /// Returns the path of the member's database.
     pub fn database_path(&self) -> String {
-        format!("{}/member/snap/db", self.data_dir)
+        super::locate_database(&self.data_dir)
     }
 
     /// Reads the current state of the data directory. One with only unrelated files counts as

@@ -20,6 +20,11 @@ use kopsrun_cluster::RemoteHost;
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 
+/// Returns the path of the database in a member's data directory.
+pub fn locate_database(data_dir: &str) -> String {
+    format!("{data_dir}/member/snap/db")
+}
+
 /// Connects to the hosts. Fails if one of them is unreachable.
 pub async fn connect_all(
     site: &ClusterSite,

@@ -13,7 +13,7 @@ pub async fn list_stored_learners(
     let Some(directory) = settings.data_dir() else {
         return Ok(Vec::new());
     };
-    let database = format!("{directory}/member/snap/db");
+    let database = super::locate_database(directory);
     let learner = r#""id":[0-9]+,"peerURLs":[^]]*],"isLearner":true"#;
     let argv = [
         "env", "LC_ALL=C", "timeout", "20", "grep", "-zoE", learner, "--", &database,

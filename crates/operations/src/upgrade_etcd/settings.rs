@@ -53,14 +53,26 @@ fn read_setting(text: &str) -> Option<(String, &str)> {
 
 /// Returns the first removed setting in a text that is not translated, such as a systemd unit.
 pub(super) fn find_removed(text: &str, minor: u32) -> Option<String> {
-    let words = text
-        .lines()
-        .filter(|line| !line.trim_start().starts_with('#'))
-        .flat_map(|line| line.split([' ', '\t', '=']));
-    words
-        .filter_map(read_setting)
-        .map(|(flag, _)| flag)
-        .find(|flag| is_removed(flag, minor))
+    let lines = text.lines();
+    let lines = lines.filter(|line| !line.trim_start().starts_with('#'));
+    let words: Vec<&str> = lines
+        .flat_map(|line| line.split([' ', '\t', '=']))
+        .collect();
+    words.iter().enumerate().find_map(|(at, word)| {
+        let (flag, _) = read_setting(word)?;
+        let value = words
+            .get(at + 1)
+            .map_or("", |next| next.trim_matches(['"', '\'']));
+        if is_refused(&flag, value, minor) {
+            return Some(format!("{flag}={value}"));
+        }
+        is_removed(&flag, minor).then_some(flag)
+    })
+}
+
+fn is_refused(flag: &str, value: &str, minor: u32) -> bool {
+    let mut refused = REFUSED_VALUES.iter();
+    refused.any(|one| minor >= one.0 && (flag, value) == (one.1, one.2))
 }
 
 /// Translates an environment file or a manifest for etcd 3.`minor`. Returns the new text and a
@@ -86,7 +98,7 @@ pub(super) fn translate(text: &str, minor: u32) -> Result<(String, Vec<String>),
 
     for line in text.lines() {
         if let Some((flag, value)) = read_setting(line)
-            && (REFUSED_VALUES.iter()).any(|one| minor >= one.0 && flag == one.1 && value == one.2)
+            && is_refused(&flag, value, minor)
         {
             changes.push(format!("{flag}={value} is removed"));
             continue;
@@ -156,6 +168,10 @@ mod tests {
         assert_eq!(text(4).as_deref(), Ok(old));
         let new = "  - --log-level=debug\n  - --log-outputs=stderr\n";
         assert_eq!(text(5).as_deref(), Ok(new));
+
+        let find = |logger| find_removed(&format!("ExecStart=/bin/etcd --logger={logger} \\"), 5);
+        assert_eq!(find("capnslog").as_deref(), Some("logger=capnslog"));
+        assert_eq!(find("zap"), None);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use crate::restore_etcd::raised_revision;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::programs::find_programs_script;
+use kopsrun_facts::etcd::locate_database;
 use kopsrun_facts::host::list_matching;
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::tagged_playbook::vars;
@@ -45,7 +46,7 @@ async fn check(rebuild_context: &RebuildContext) -> Result<StepCheck, OperationE
 }
 
 async fn has_data(remote: &RemoteHost) -> Result<bool, OperationError> {
-    let database = remote.stat(&format!("{ETCD_DATA}/member/snap/db")).await?;
+    let database = remote.stat(&locate_database(ETCD_DATA)).await?;
     Ok(database.is_some_and(|file| file.size > 0))
 }
 
