@@ -346,12 +346,8 @@ fn a_learner_with_wrong_data_is_not_promoted() {
 fn a_member_has_a_new_address() {
     let lab = TestLab::with_etcd("moved", "35");
     lab.etcdctl("node1", &["put", "a", "kept"]);
-    lab.sh("node3", "systemctl stop etcd; ip addr del 10.99.0.13/24 dev eth0; ip addr add 10.99.0.99/24 dev eth0");
-    let inventory = std::fs::read_to_string(lab.inventory()).expect("an inventory");
-    lab.write(
-        "inventory.yml",
-        &inventory.replace("10.99.0.13", "10.99.0.99"),
-    );
+    lab.sh("node3", "systemctl stop etcd");
+    lab.change_address("node3", 13, 99);
     lab.kill_after_each_step(
         &["recover", "--yes", "--accept-new-host-key=node3"],
         &["verify"],

@@ -271,17 +271,6 @@ fn lose(lab: &TestLab, host: &str) {
     lab.run(&["sh", host, "sh", "-c", script]);
 }
 
-/// Gives the machine the address `10.99.0.{to}`, also in the inventory.
-fn change_address(lab: &TestLab, host: &str, from: u8, to: u8) {
-    let (from, to) = (format!("10.99.0.{from}"), format!("10.99.0.{to}"));
-    lab.sh(
-        host,
-        &format!("ip addr del {from}/24 dev eth0; ip addr add {to}/24 dev eth0"),
-    );
-    let inventory = fs::read_to_string(lab.inventory()).expect("an inventory");
-    lab.write("inventory.yml", &inventory.replace(&from, &to));
-}
-
 /// An etcdutl that can restore, by its help, and doesn't.
 const BROKEN_TOOL: &str = r#"cd /usr/local/bin; rm -f etcdutl
 printf '#!/bin/sh\necho data-dir bump-revision; [ "$3" = --help ]\n' >etcdutl; chmod +x etcdutl"#;
@@ -302,8 +291,8 @@ fn a_restore_is_undone_and_then_gets_machines_at_new_addresses() {
     }
 
     lab.run(&["replace", "node2", "node3"]);
-    change_address(&lab, "node2", 12, 92);
-    change_address(&lab, "node3", 13, 93);
+    lab.change_address("node2", 12, 92);
+    lab.change_address("node3", 13, 93);
     let keys = ["--accept-new-host-key=node2", "--accept-new-host-key=node3"];
     restore(&lab, &set, &keys).says(5, &["may still be running", "--fenced etcd"]);
     let fenced = [&keys[..], &["--fenced=etcd2", "--fenced=etcd3"]].concat();
@@ -315,13 +304,13 @@ fn a_restore_is_undone_and_then_gets_machines_at_new_addresses() {
     for host in NODES {
         lab.sh(host, "systemctl stop etcd");
     }
-    change_address(&lab, "node2", 92, 82);
-    change_address(&lab, "node3", 93, 83);
+    lab.change_address("node2", 92, 82);
+    lab.change_address("node3", 93, 83);
     let moved = ["no longer has the address", "its old address again"];
     lab.kopsrun(&[&["recover", "--yes"], &keys[..]].concat())
         .says(5, &moved);
     restore(&lab, &set, &fenced).says(5, &moved);
-    change_address(&lab, "node2", 82, 92);
+    lab.change_address("node2", 82, 92);
     lab.kopsrun(&[&["recover", "--yes"], &keys[..]].concat())
         .says(
             0,

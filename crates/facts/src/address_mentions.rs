@@ -1,11 +1,14 @@
-//! Finds the objects that have an address in their settings.
+//! Finds the objects and files that have an address in their settings.
 
 use crate::settings::to_text;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use kopsrun_backup::find_certificates::HostFile;
+use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::KubeClient;
-use kopsrun_step_engine::OperationError;
+use kopsrun_step_engine::{OperationError, host_files};
 use serde_json::Value as Json;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The kinds of objects that are searched, each with its API path.
 const WITH_SETTINGS: [(&str, &str); 5] = [
@@ -32,6 +35,28 @@ pub fn mentions_any(text: &str, addresses: &[String]) -> bool {
             !text[..at].ends_with(is_part) && !text[at + address.len()..].starts_with(is_part)
         })
     })
+}
+
+/// Returns those of the files at `paths` that contain one of the addresses. The others are not
+/// fetched, because kubeconfigs hold keys.
+pub async fn read_mentioning_files<'a>(
+    remote: &RemoteHost,
+    paths: impl Iterator<Item = &'a String>,
+    addresses: &'a BTreeSet<String>,
+) -> Result<BTreeMap<String, HostFile>, OperationError> {
+    let mut argv = vec!["grep", "-lsF"];
+    for address in addresses {
+        argv.extend(["-e", address.as_str()]);
+    }
+    argv.push("--");
+    argv.extend(paths.map(String::as_str));
+
+    let output = remote.query(&argv).await?.output;
+    let found: Vec<&str> = output.lines().collect();
+    if found.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    host_files::files(remote, &found).await
 }
 
 /// Returns the objects in the cluster that have one of the addresses, such as Cilium's DaemonSet in

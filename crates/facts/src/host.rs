@@ -86,6 +86,19 @@ pub async fn has_path(remote: &RemoteHost, path: &str) -> Result<bool, Operation
     Ok(remote.stat(path).await?.is_some())
 }
 
+/// Maps each path to that path with links resolved, also if it is missing. A rename onto a link
+/// would replace the link, and leave its target as it was.
+pub async fn resolve_paths(
+    remote: &RemoteHost,
+    paths: Vec<String>,
+) -> Result<BTreeMap<String, String>, OperationError> {
+    let mut argv = vec!["realpath", "-m", "--"];
+    argv.extend(paths.iter().map(String::as_str));
+    let output = remote.command(&argv).await?;
+    let resolved = output.lines().map(str::to_owned);
+    Ok(paths.into_iter().zip(resolved).collect())
+}
+
 /// Returns the SHA-256 of each of the files that exists, in hexadecimal, by path.
 pub async fn read_checksums(
     remote: &RemoteHost,

@@ -20,6 +20,8 @@ pub enum RestartMark {
     NewEndpoint,
     /// The move of a node's clients off a control-plane node that leaves.
     LeavingEndpoint,
+    /// The move of the only control-plane node to its new address.
+    NewAddress,
     /// A new list of etcd members for an API server.
     EtcdServers,
     /// A new list of peers for keepalived.
@@ -32,6 +34,7 @@ impl RestartMark {
             Self::Rotation => "/run/kopsrun-restarts.rotation",
             Self::NewEndpoint => "/run/kopsrun-restarts.new-endpoint",
             Self::LeavingEndpoint => "/run/kopsrun-restarts.leaving-endpoint",
+            Self::NewAddress => "/run/kopsrun-restarts.new-address",
             Self::EtcdServers => "/run/kopsrun-restarts.etcd-servers",
             Self::KeepalivedPeers => "/run/kopsrun-restarts.keepalived-peers",
         }

@@ -18,6 +18,7 @@
 
 pub mod add_node;
 pub mod apply;
+pub mod change_address;
 pub mod change_endpoint;
 mod change_members;
 mod child_run;
@@ -115,6 +116,7 @@ macro_rules! define_requests {
 define_requests! {
     AddNode(add_node::AddOptions),
     Apply(apply::ApplyOptions),
+    ChangeAddress(change_address::AddressOptions),
     ChangeEndpoint(change_endpoint::EndpointOptions),
     ChangeMembers(members::MemberChange),
     Configure(configure::ConfigureOptions),

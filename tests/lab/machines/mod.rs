@@ -201,6 +201,17 @@ impl TestLab {
         shown.split(' ').nth(1).expect("a fingerprint").to_owned()
     }
 
+    /// Gives the machine the address `10.99.0.{to}`, also in the inventory.
+    pub fn change_address(&self, host: &str, from: u8, to: u8) {
+        let [from, to] = [from, to].map(|number| format!("10.99.0.{number}"));
+        let routes = "routes=$(ip route show dev eth0 | grep via)";
+        let change = format!("ip addr del {from}/24 dev eth0; ip addr add {to}/24 dev eth0");
+        let restore = r#"echo "$routes" | grep . | sed 's/^/route replace /' | ip -batch -"#;
+        self.sh(host, &format!("{routes}; {change}; {restore}"));
+        let inventory = fs::read_to_string(self.inventory()).expect("an inventory");
+        self.write("inventory.yml", &inventory.replace(&from, &to));
+    }
+
     pub fn host(&self, index: usize) -> &str {
         &self.hosts[index]
     }

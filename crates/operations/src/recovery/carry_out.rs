@@ -3,6 +3,7 @@
 use super::new_writes::check_log_ends;
 use super::{RecoverOptions, RecoveryAction, RecoveryPlan, assess, certificates};
 use crate::OperationRequest;
+use crate::change_address::AddressOptions;
 use crate::child_run::{self, ChildRun};
 use crate::driver::FROM_REPORT;
 use crate::rebuild::RebuildOptions;
@@ -226,6 +227,7 @@ impl RecoverOptions {
             RecoveryAction::RenewCerts(hosts) => certificates::renew_options(hosts).into(),
             RecoveryAction::UpdateEtcdServers => EtcdServersOptions {}.into(),
             RecoveryAction::StartEtcd => StartEtcdOptions {}.into(),
+            RecoveryAction::ChangeAddress(_) => AddressOptions {}.into(),
             RecoveryAction::Restore(set) => {
                 self.require_no_new_writes(cx, &set).await?;
                 self.recover_etcd_options(None).restore_options(set).into()

@@ -23,6 +23,7 @@ mod without_quorum;
 pub use forecast::{LostParts, forecast_recovery};
 pub(crate) use lost_control_plane::takes_over;
 
+use crate::change_address::{find_only_server, is_change_begun};
 use crate::rebuild;
 use crate::replace_node;
 use crate::restore_etcd::decide::find_intent_of_run;
@@ -73,6 +74,8 @@ pub enum RecoveryAction {
     /// Renew the expired certificates on these hosts.
     RenewCerts(Vec<String>),
     StartEtcd,
+    /// Give this host, the only server, the address that its machine has now.
+    ChangeAddress(String),
     /// Recover from the data of this host or, if `None`, of the host with the most advanced log.
     FromSurvivor(Option<String>),
     Restore(String),
@@ -101,6 +104,7 @@ impl fmt::Display for RecoveryAction {
             Self::RenewCerts(_) => write!(f, "certs renew --within 0"),
             Self::UpdateEtcdServers => write!(f, "update --etcd-servers on the API servers"),
             Self::StartEtcd => write!(f, "start etcd and the control plane"),
+            Self::ChangeAddress(host) => write!(f, "move {host} to its new address"),
             Self::FromSurvivor(None) => write!(f, "recover etcd from a surviving member"),
             Self::FromSurvivor(Some(host)) => write!(f, "recover etcd from the data on {host}"),
             Self::Restore(set) => write!(f, "restore etcd {set}"),
@@ -225,6 +229,10 @@ fn assess(
         plan.notes
             .push("a restore was interrupted and will be finished first".to_owned());
         plan.actions.push(action);
+    } else if let Some(host) = facts.find_interrupted_move()? {
+        plan.notes
+            .push("a change of address was interrupted and will be finished first".to_owned());
+        plan.actions.push(RecoveryAction::ChangeAddress(host));
     } else if let Some(host) = facts.find_emptied_host(census.quorum.as_ref())? {
         if let Some(why) = refuse_unreachable(closed) {
             return Err(why.into());
@@ -342,6 +350,16 @@ impl DisasterFacts<'_> {
                 .any(|later| later.last > run.meta.started)
         };
         newest.is_some_and(|run| self.is_interrupted(run) && !is_overtaken(run))
+    }
+
+    /// Returns the only server if the change of its address is unfinished. A report has no marks.
+    fn find_interrupted_move(&self) -> PlanResult<Option<String>> {
+        match find_only_server(self.site) {
+            Some(host) if !self.data.is_empty() && !self.state.is_for_report() => {
+                Ok(is_change_begun(self.state.host(&host))?.then_some(host))
+            }
+            _ => Ok(None),
+        }
     }
 
     /// Returns the decisions of the newest restore that has recorded any, if it was interrupted.

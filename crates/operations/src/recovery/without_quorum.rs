@@ -2,6 +2,7 @@
 //! backup set has the best data.
 
 use super::{DisasterFacts, RecoveryAction, describe_source};
+use crate::change_address::find_only_server;
 use crate::restore_etcd::newer_old_data::list_newer_old_data;
 use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::etcd::quorum::quorum;
@@ -102,7 +103,7 @@ impl<'a> DisasterFacts<'a> {
                 "{with_data} of {voters} members have their data{verdict}"
             ));
             notes.extend(losses);
-            return Ok(RecoveryAction::StartEtcd);
+            return self.choose_start(host, voters);
         }
 
         let mut revision = stored.revision;
@@ -147,6 +148,19 @@ impl<'a> DisasterFacts<'a> {
         Ok(RecoveryAction::FromSurvivor(
             (!all_sound).then(|| host.name.clone()),
         ))
+    }
+
+    /// Returns the action that starts the `voters`, of which `member` has the newest data.
+    fn choose_start(&self, member: &RestoreHost, voters: usize) -> PlanResult<RecoveryAction> {
+        let host = self.state.host(&member.name);
+        let is_alone = voters == 1 && find_only_server(self.site).is_some();
+        Ok(
+            if is_alone && host.lacks_listen_address(&member.settings)? {
+                RecoveryAction::ChangeAddress(member.name.clone())
+            } else {
+                RecoveryAction::StartEtcd
+            },
+        )
     }
 
     /// Returns the backup set with the highest revision if that is above `on_disk`, the revision of

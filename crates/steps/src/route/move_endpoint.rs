@@ -6,17 +6,17 @@ use crate::kube_proxy::RESTART_DUE;
 use crate::reconfigure::replace_files::{FileReplacement, RestartCourse};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::ConfigMap;
-use kopsrun_cluster::machine::layout::KUBE_DIR;
+use kopsrun_cluster::machine::layout::{KUBE_DIR, ROOT_KUBECONFIG};
 use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
+use kopsrun_facts::address_mentions::read_mentioning_files;
 use kopsrun_facts::api_route::endpoint_change::EndpointChange;
 use kopsrun_facts::api_route::{NodeRoute, is_ready, list_kubeconfigs, read_all};
 use kopsrun_facts::configuration::update::FileUpdate;
 use kopsrun_facts::connections::RunConnections;
-use kopsrun_facts::host::list_matching;
+use kopsrun_facts::host::{list_matching, resolve_paths};
 use kopsrun_facts::machine::read_machine;
 use kopsrun_facts::node::{self};
 use kopsrun_facts::restart_mark::RestartMark;
-use kopsrun_step_engine::host_files;
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::{OperationError, RunContext, SharedStep, StepCheck};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +27,6 @@ const CONFIG_MAPS: [(&str, &str); 3] = [
     ("kube-system", "kube-proxy"),
     ("kube-public", "cluster-info"),
 ];
-const ROOT_KUBECONFIG: &str = "/root/.kube/config";
 
 /// Returns true if the component reads the kubeconfig at `path`. A kubeconfig that is only named in
 /// a configuration file is recognized by its usual name, such as `scheduler.conf`.
@@ -48,22 +47,15 @@ fn list_readers(machine: &MachineModel, path: &str) -> Vec<ComponentKind> {
     readers.map(|component| component.kind).collect()
 }
 
-/// Maps each path at which the node may have a kubeconfig to that path with links resolved. A
-/// rename onto a link would replace the link, and leave its target as it was.
-async fn locate_kubeconfigs(
+/// Returns the paths at which the node may have a kubeconfig.
+pub async fn list_kubeconfig_paths(
     remote: &RemoteHost,
     machine: &MachineModel,
-) -> Result<BTreeMap<String, String>, OperationError> {
+) -> Result<Vec<String>, OperationError> {
     let mut paths = list_kubeconfigs(machine);
     paths.push(ROOT_KUBECONFIG.to_owned());
     paths.extend(list_matching(remote, KUBE_DIR, "*.conf").await?);
-
-    // With `-m`, each path gives one line, even if it is missing.
-    let mut argv = vec!["realpath", "-m", "--"];
-    argv.extend(paths.iter().map(String::as_str));
-    let output = remote.command(&argv).await?;
-    let resolved = output.lines().map(str::to_owned);
-    Ok(paths.into_iter().zip(resolved).collect())
+    Ok(paths)
 }
 
 pub struct EndpointMove {
@@ -134,7 +126,8 @@ impl EndpointMove {
         }
 
         let machine = read_machine(remote).await?;
-        let kubeconfigs = locate_kubeconfigs(remote, &machine).await?;
+        let paths = list_kubeconfig_paths(remote, &machine).await?;
+        let kubeconfigs = resolve_paths(remote, paths).await?;
         let updates = self.list_updates(remote, &kubeconfigs).await?;
         let mut readers = BTreeSet::new();
         for (path, resolved) in &kubeconfigs {
@@ -151,27 +144,14 @@ impl EndpointMove {
         replacement.run(&updates, readers).await
     }
 
-    /// Returns an update for each file that has the leaving node as its server. `kubeconfigs` is the
-    /// result of [`locate_kubeconfigs`].
+    /// Returns an update for each file that has the leaving node as its server. `kubeconfigs` is a
+    /// result of [`resolve_paths`].
     async fn list_updates(
         &self,
         remote: &RemoteHost,
         kubeconfigs: &BTreeMap<String, String>,
     ) -> Result<Vec<FileUpdate>, OperationError> {
-        // Kubeconfigs hold keys, so fetch only those that mention the leaving node.
-        let mut argv = vec!["grep", "-lsF"];
-        for name in &self.change.old {
-            argv.extend(["-e", name.as_str()]);
-        }
-        argv.push("--");
-        argv.extend(kubeconfigs.values().map(String::as_str));
-        let output = remote.query(&argv).await?.output;
-        let paths: Vec<&str> = output.lines().collect();
-        if paths.is_empty() {
-            return Ok(Vec::new());
-        }
-
-        let files = host_files::files(remote, &paths).await?;
+        let files = read_mentioning_files(remote, kubeconfigs.values(), &self.change.old).await?;
         let updates = files.iter().filter_map(|(path, file)| {
             let text = self.change.apply(str::from_utf8(file.bytes.expose()).ok()?);
             FileUpdate::if_needed(path, Some(file), Some(text.as_bytes()))
