@@ -41,15 +41,25 @@ else
 fi"#;
 
 /// A script that prints the error that `apt-get update` would give for a source that is gone or
-/// whose key has expired. It downloads no package lists and runs no hooks.
+/// whose key has expired, if the other sources lack one of the packages `$needed`. It runs no hooks,
+/// and downloads package lists only after such an error.
 const TRY_APT_SOURCES: &str = r#"[ -e /etc/debian_version ] || exit 0
+export LC_ALL=C
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 chmod 755 "$work"
-printf '#clear %s;\n' Acquire::IndexTargets APT::Update >"$work/settings"
-mkdir "$work/lists"
-LC_ALL=C apt-get -qq -c "$work/settings" -o Dir::State::Lists="$work/lists" -o Dir::Cache::pkgcache= -o Dir::Cache::srcpkgcache= \
-  -o Acquire::Retries=0 -o Acquire::http::Timeout=20 update >"$work/said" 2>&1 || grep -m 1 '^E:' "$work/said" || true"#;
+own="-c $work/settings -o Dir::State::Lists=$work/lists -o Dir::Cache::pkgcache= -o Dir::Cache::srcpkgcache="
+update() {
+  printf '#clear %s;\n' APT::Update "$@" >"$work/settings"
+  rm -rf "$work/lists" && mkdir "$work/lists"
+  apt-get -qq $own -o Acquire::Retries=0 -o Acquire::http::Timeout=20 -o Acquire::Languages=none update >"$work/said" 2>&1
+}
+! update Acquire::IndexTargets || exit 0
+update
+for package in $needed; do
+  [ "$(apt-cache $own madison "$package")" ] || { grep -m 1 '^E:' "$work/said"; break; }
+done
+exit 0"#;
 
 /// A script that prints `versions`, followed by the versions of kubeadm in the repository at
 /// `$url`.
@@ -217,12 +227,23 @@ pub struct BrokenSource {
 }
 
 impl BrokenSource {
-    /// Returns the first broken source, or `None` if there is none or the machine has no apt.
+    /// Returns the first broken source, or `None` if the others have the packages of a node, or the
+    /// machine has no apt.
     pub async fn find(
         site: &ClusterSite,
         remote: &RemoteHost,
     ) -> Result<Option<Self>, OperationError> {
-        let answer = ask(site, remote, "its package sources", TRY_APT_SOURCES).await?;
+        let host = &remote.name;
+        let mut needed = vec!["openssl".to_owned()];
+        needed.extend(read_containerd_package(site, host)?);
+        if read_repository(site, host)?.is_empty() {
+            needed.push("kubeadm".to_owned());
+        }
+        let names = needed.iter().filter_map(|name| name.split('=').next());
+        let names = quote(&names.collect::<Vec<_>>().join(" "));
+
+        let script = format!("needed={names}\n{TRY_APT_SOURCES}");
+        let answer = ask(site, remote, "its package sources", &script).await?;
         Ok(answer.strip_prefix("E: ").map(|message| Self {
             message: message.to_owned(),
         }))

@@ -125,7 +125,7 @@ impl ClusterHost<'_> {
         }
     }
 
-    /// Refuses if one of the machine's own sources makes `apt-get update` fail.
+    /// Refuses if one of the machine's own sources is broken, and a node needs its packages.
     pub fn check_own_sources(self) -> PlanResult<()> {
         if self.state.is_for_report() {
             return Ok(());

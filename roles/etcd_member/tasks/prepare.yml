@@ -29,10 +29,15 @@
     state: directory
     mode: "0755"
 
+- name: Refresh the package lists
+  shell: |
+    # A broken source matters only if the packages can't be had.
+    [ ! -e /etc/debian_version ] || apt-get -q update || true
+  when: etcd_packages | length > 0
+
 - name: Install Docker
   package:
     name: "{{ etcd_packages }}"
-    update_cache: true
   when: etcd_packages | length > 0
 
 - name: Start Docker

@@ -46,11 +46,19 @@
     argv: "{{ ['sh', '/var/lib/kopsrun/bundle/' ~ kube_version ~ '/install'] + kubeadm_machine_packages }}"
   when: node_has_bundle
 
+# A broken source matters only if the packages can't be had.
+- name: Refresh the package lists
+  apt:
+    update_cache: true
+    update_cache_retries: 1
+    lock_timeout: 600
+  failed_when: false
+  when: ansible_pkg_mgr == 'apt' and not node_has_bundle
+
 - name: Install from Debian packages
   apt:
     name: "{{ kubeadm_machine_packages }}"
     state: present
-    update_cache: true
     install_recommends: false
     allow_change_held_packages: true
     allow_downgrade: true

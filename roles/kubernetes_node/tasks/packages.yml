@@ -1,9 +1,14 @@
 ---
+- name: Refresh the package lists
+  shell: |
+    # A broken source matters only if the packages can't be had.
+    [ ! -e /etc/debian_version ] || apt-get -q update || true
+  when: (kubernetes_packages + container_runtime_packages | default([])) | length > 0 and not node_has_bundle
+
 - name: Install the packages that the inventory names
   package:
     name: "{{ kubernetes_packages + container_runtime_packages | default([]) }}"
     state: present
-    update_cache: true
   when: (kubernetes_packages + container_runtime_packages | default([])) | length > 0 and not node_has_bundle
 
 # A distribution offers few versions of a package, and another release may not have a tool at all.

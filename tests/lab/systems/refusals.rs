@@ -203,9 +203,11 @@ fn faults_of_a_machine_are_named(lab: &TestLab) {
             "umount /opt",
         ),
         (
-            "echo deb http://10.99.0.1:8081/ kubernetes-xenial main >/etc/apt/sources.list.d/old.list",
+            // That source stays, and stops nothing while the system's own are there too.
+            r#"echo deb http://10.99.0.1:8081/ kubernetes-xenial main >/etc/apt/sources.list.d/old.list
+            echo 'Dir::Etc { SourceList "sources.list.d/old.list"; SourceParts "-"; };' >/etc/apt/apt.conf.d/99only"#,
             "node1: apt-get update fails: The repository 'http://10.99.0.1:8081 kubernetes-xenial",
-            "rm /etc/apt/sources.list.d/old.list",
+            "rm /etc/apt/apt.conf.d/99only",
         ),
         (
             "systemd-run -q --unit haproxy --socket-property ListenStream=6443 true",
