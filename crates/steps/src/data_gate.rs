@@ -27,6 +27,8 @@ const BASELINE: &str = "copies.json";
 /// The age at which the baseline of an earlier attempt is ignored.
 const MAX_BASELINE_AGE: SignedDuration = SignedDuration::from_hours(24);
 const PAUSE: Duration = Duration::from_secs(2);
+/// The time after which a new status is no progress. A tenant can write one for his own data.
+const PROGRESS_LIMIT: Duration = Duration::from_hours(12);
 /// The time limit for a gate that stays closed without any progress to show.
 const CLOSED_LIMIT: Duration = Duration::from_secs(DEFAULT_TIMEOUT);
 
@@ -251,7 +253,7 @@ impl RebuildWatch<'_> {
     /// their turn are no failure while another one is being rebuilt.
     fn has_stalled(&mut self, holdups: &[GateHoldup], waited: Duration) -> bool {
         for holdup in holdups {
-            if self.reasons.insert(holdup.reason.clone()) {
+            if waited < PROGRESS_LIMIT && self.reasons.insert(holdup.reason.clone()) {
                 self.advanced_at = waited;
             }
         }
@@ -540,6 +542,8 @@ mod tests {
         assert!(!has_stalled("20%", 3600));
         assert!(!has_stalled("20%", 3660));
         assert!(has_stalled("10%", 3661), "going back is no progress");
+        assert!(!has_stalled("30%", 43_000));
+        assert!(has_stalled("40%", 43_300), "no text counts for ever");
     }
 
     #[test]

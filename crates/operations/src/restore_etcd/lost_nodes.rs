@@ -392,8 +392,8 @@ fn list_client_paths(archive: &NodeArchive) -> Vec<String> {
     paths.map(str::to_owned).collect()
 }
 
-/// Returns the entry of the API endpoint, if a worker has one in `/etc/hosts`. A wrong address can't
-/// deceive the node, which checks the certificate.
+/// Returns the entry of the API endpoint, if the first two workers have the same in `/etc/hosts`.
+/// One alone could keep the node from its API server.
 fn find_host_entries(
     set: &BackupSet,
     host: &str,
@@ -405,15 +405,26 @@ fn find_host_entries(
     let server = server.unwrap_or_default();
     let name = host_of(&server);
 
-    let mut entries = BTreeMap::new();
-    if let Some(worker) = workers.first()
-        && is_plain_word(name)
-        && state.host(host).hosts_entry(name)?.is_none()
-        && let Some(address) = state.host(worker).hosts_entry(name)?
-    {
-        entries.insert(name.to_owned(), address.to_string());
+    if workers.is_empty() || !is_plain_word(name) || state.host(host).hosts_entry(name)?.is_some() {
+        return Ok(BTreeMap::new());
     }
-    Ok(entries)
+
+    let asked = workers.iter().take(2);
+    let answers = collect_all(asked.map(|worker| state.host(worker).hosts_entry(name)))?;
+    if answers.first() != answers.last() {
+        return Err(OperationError::new(format!(
+            "{} and {} have different entries for the API endpoint {name} in /etc/hosts",
+            workers[0], workers[1]
+        ))
+        .hint(format!(
+            "write the right one into /etc/hosts on {host}, then run this command again"
+        ))
+        .into());
+    }
+    let agreed = answers[0].iter();
+    Ok(agreed
+        .map(|address| (name.to_owned(), address.to_string()))
+        .collect())
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Tells a namespace that a restore has made from one that somebody else has made. Anyone who may
 //! create namespaces could take the name of a deleted one, and wait for its Secrets to be restored.
-//! He also controls all that is in it, so only this controller's records count.
+//! That person also controls all that is in it, so only this controller's records count.
 
 use jiff::Timestamp;
 use kopsrun_state::{ClusterState, PlanResult};
