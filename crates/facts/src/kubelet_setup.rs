@@ -19,6 +19,7 @@ cat $kubeadm 2>/dev/null | names kubeadm
 { systemctl cat kubelet; systemctl show kubelet -p EnvironmentFiles --value | sed 's/ (.*//' | grep -vx $kubeadm | xargs -r cat; } 2>/dev/null | names configured
 kubeadm version -o short 2>/dev/null | sed 's/^/kubeadm-version /'
 ! grep -qsE '^(name *= *"|[0-9]+:)?kube(adm|let|ctl)("|-[0-9])' /etc/dnf/plugins/versionlock.list /etc/dnf/versionlock.toml || echo version-lock
+! grep -lsiE '^Pin-Priority: *[0-9]{4}' /etc/apt/preferences /etc/apt/preferences.d/* | xargs -r grep -h '^Package:' | grep -qE 'kube(adm|let|ctl|\*)' || echo apt-pin
 toml=/etc/containerd/config.toml
 ! grep -qs '^ *\[plugins' $toml || grep -qE '^ *version *= *[2-9]' $toml || echo containerd-format-1
 ! grep -qsE '^ *(systemd_cgroup|disable_cgroup) *= *true|^ *runtime_type *=.*io.containerd.(runc.v1|runtime.v1.linux)|^ *snapshotter *=.*aufs' $toml || echo containerd-removed
@@ -44,6 +45,9 @@ pub struct KubeletSetup {
     pub allows_cgroup_v1: bool,
     /// True if dnf's versionlock names a package of Kubernetes.
     pub has_version_lock: bool,
+    /// True if a pin can make apt put an older package of Kubernetes back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_apt_pin: bool,
     pub has_selinux: bool,
     pub has_containerd_format_1: bool,
     pub has_removed_containerd_settings: bool,
@@ -80,6 +84,7 @@ impl KubeletSetup {
             allows_cgroup_v1: has("cgroup-v1-allowed")
                 || kubelet.flag("fail-cgroupv1") == Some("false"),
             has_version_lock: has("version-lock"),
+            has_apt_pin: has("apt-pin"),
             has_selinux: has("selinux"),
             has_containerd_format_1: has("containerd-format-1"),
             has_removed_containerd_settings: has("containerd-removed"),

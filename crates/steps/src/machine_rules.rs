@@ -32,6 +32,8 @@ pub struct KubeletMachine {
     pub lacks_socket_annotation: bool,
     /// True if dnf's versionlock would prevent the installation of the new packages.
     pub has_version_lock: bool,
+    /// True if a pin can make apt put the old packages back.
+    pub has_apt_pin: bool,
     /// True if the machine keeps a CRI-O of an older minor version than the new kubelet's.
     pub has_older_crio: bool,
     pub has_selinux: bool,
@@ -77,7 +79,13 @@ const LATER: u32 = u32::MAX;
 /// The newest minor version whose release notes were read for these rules.
 pub const NEWEST_KNOWN_MINOR: u32 = 37;
 
-const RULES: [MachineRule; 15] = [
+const RULES: [MachineRule; 16] = [
+    MachineRule {
+        minors: 0..=LATER,
+        applies: |machine| machine.has_apt_pin,
+        refuses: false,
+        text: "pins Kubernetes in /etc/apt/preferences.d; the new packages are held if apt would put the old ones back",
+    },
     // https://github.com/cri-o/cri-o#compatibility-matrix-cri-o--kubernetes
     MachineRule {
         minors: 0..=LATER,

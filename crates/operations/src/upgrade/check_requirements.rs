@@ -332,6 +332,7 @@ fn describe_machine(
         skips_kubeadm: by_kubeadm && skips_minor,
         lacks_socket_annotation: needs_annotation && lacks_annotation,
         has_version_lock: by_kubeadm && setup.has_version_lock,
+        has_apt_pin: by_kubeadm && setup.has_apt_pin,
         has_older_crio,
         has_selinux: setup.has_selinux,
         has_containerd_format_1: keeps_containerd && setup.has_containerd_format_1,

@@ -152,7 +152,7 @@ struct ClusterUpgrade<'a> {
     targets: BTreeMap<String, UpgradeTarget>,
     kubespray: Arc<KubesprayUpgrade>,
     to: ReleaseVersion,
-    /// See [`UpgradeFindings::keeps_pods`].
+    /// See [`KubernetesChange::keeps_pods`].
     keeps_pods: bool,
 }
 
@@ -225,7 +225,6 @@ impl ClusterUpgrade<'_> {
             rolls,
             to: self.to,
             outdates_backups,
-            keeps_pods: self.keeps_pods,
             nodes: count_of(self.targets.len(), "node"),
         })
     }
@@ -323,10 +322,11 @@ impl ClusterUpgrade<'_> {
         let progress = Arc::default();
         let mut rolls = Vec::new();
         for (one, supply) in self.plan.versions.iter().zip(supplies) {
-            let change = KubernetesChange::new(one, &self.targets, self.options.back)
+            let mut change = KubernetesChange::new(one, &self.targets, self.options.back)
                 .keep_certificates(keeps_chain)
                 .with_kubespray(Arc::clone(&self.kubespray))
                 .with_supply(supply, skipped_phases);
+            change.keeps_pods = self.keeps_pods;
             let change = Arc::new(change);
 
             let rollout = Arc::new(RollingContext {

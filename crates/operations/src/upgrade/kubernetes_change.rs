@@ -9,6 +9,7 @@ use super::provisioner::{
 use super::{check_requirements, follow_step, package_sources, programs, route};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::{Node, NodeTaint, is_ready, taints};
+use kopsrun_facts::api_requests;
 use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::node::{api, takes_pods};
 use kopsrun_facts::urls::hide_login;
@@ -54,6 +55,8 @@ pub(super) struct KubernetesChange {
     pub(super) version: String,
     back: bool,
     keeps_certificates: bool,
+    /// True if the cluster has only one node, which keeps its minor version and so its pods.
+    pub(super) keeps_pods: bool,
     waves: Vec<Vec<UpgradeTarget>>,
     /// Workers that skip this version but have kubeadm, which must not skip it.
     followers: Vec<UpgradeTarget>,
@@ -98,6 +101,7 @@ impl KubernetesChange {
             bundles: BundleSupply::default(),
             packages: PackageChoices::default(),
             kubespray: Arc::default(),
+            keeps_pods: false,
             version,
             back,
             keeps_certificates: false,
@@ -303,7 +307,8 @@ impl KubernetesChange {
             let config = config_map["data"]["ClusterConfiguration"].as_str();
             let line = format!("kubernetesVersion: {}", self.version);
             software.first = !config.is_some_and(|text| text.lines().any(|l| l.trim() == line));
-            software.skips_test_job = !kube.nodes().await?.iter().any(takes_test_job);
+            software.skips_test_job = !kube.nodes().await?.iter().any(takes_test_job)
+                || api_requests::admit_pod(kube).await.is_err();
         }
         run_part(provisioner, part, &target.host, software).await
     }
@@ -423,6 +428,10 @@ impl NodeChange for KubernetesChange {
                 .await?;
             Ok(true)
         }))
+    }
+
+    fn keeps_pods(&self) -> bool {
+        self.keeps_pods
     }
 
     fn is_refusal(&self, target: &RollingTarget, failure: &OperationError) -> bool {

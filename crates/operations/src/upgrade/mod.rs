@@ -108,8 +108,6 @@ pub(crate) struct UpgradeFindings {
     to: ReleaseVersion,
     /// True if the upgrade needs a backup first, and that can't rebuild the upgraded control plane.
     outdates_backups: bool,
-    /// True if the cluster has only one node, which keeps its minor version and so its pods.
-    keeps_pods: bool,
     /// The number of nodes as text, such as "3 nodes".
     nodes: String,
 }
@@ -138,7 +136,7 @@ impl UpgradeOptions {
             PlanImpact::Restart.describe(restarted),
             self.rolling.estimate_time(waves.len()),
         ];
-        if !facts.keeps_pods {
+        if !facts.rolls.iter().any(|(change, _)| change.keeps_pods) {
             notes.extend(kopsrun_steps::rolling::describe_drains(&waves));
         }
         notes

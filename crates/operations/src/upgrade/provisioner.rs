@@ -53,7 +53,7 @@ pub(super) struct SoftwareTarget<'a> {
     pub(super) version: &'a str,
     /// True for the first control-plane node, on which kubeadm updates the cluster's configuration.
     pub(super) first: bool,
-    /// True if no node could run kubeadm's test Job, because the only suitable one is cordoned.
+    /// True if kubeadm's test Job can't run: the only suitable node is cordoned, or a policy rejects its pod.
     pub(super) skips_test_job: bool,
     /// True if kubeadm must not renew the certificates.
     pub(super) keeps_certificates: bool,

@@ -61,7 +61,6 @@ fn both_versions_are_staged_before_the_first_node_is_drained() {
             )
         });
     let findings = UpgradeFindings {
-        keeps_pods: false,
         notes: plan.notes.clone(),
         catch_up: PlanPart::default(),
         trials: PlanPart::default(),

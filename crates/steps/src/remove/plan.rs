@@ -147,7 +147,9 @@ fn list_notes(facts: &RemoveFacts) -> Vec<String> {
     if let Some(address) = &facts.former_address {
         notes.push(format!("{node} has a new address, and you confirmed that the machine at {address} is powered off (--fenced)"));
     } else if facts.other_machine {
-        notes.push(format!("a different machine now has the address of {node}"));
+        notes.push(format!(
+            "the old machine of {node} is no longer at its address"
+        ));
     }
     if facts.machine_is_gone() && !facts.losses.is_empty() {
         notes.push(PlanImpact::Lost.describe(format!(

@@ -228,6 +228,11 @@ pub trait NodeChange: Send + Sync {
         None
     }
 
+    /// Returns true if it is known beforehand that no pod has to end.
+    fn keeps_pods(&self) -> bool {
+        false
+    }
+
     /// Returns true if this failure of the change comes before anything that runs is touched.
     fn is_refusal(&self, _target: &RollingTarget, _failure: &OperationError) -> bool {
         false

@@ -47,8 +47,13 @@ pub fn step(
 ) -> SharedStep {
     let names = names(&targets);
     let sentence = if targets.iter().any(|target| target.is_node) {
+        let drain = if rollout.change.keeps_pods() {
+            ""
+        } else {
+            " drain,"
+        };
         format!(
-            "{}: cordon, drain, {what}, wait until healthy, uncordon",
+            "{}: cordon,{drain} {what}, wait until healthy, uncordon",
             names.join(", ")
         )
     } else {
