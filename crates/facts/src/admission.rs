@@ -1,5 +1,6 @@
 //! Finds out with a dry run whether a pod would get a successor. Changes nothing.
 
+use crate::api_extensions::find_own_webhook;
 use crate::workloads::workload_name;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kopsrun_cluster::kube::{KubeClient, KubeError, Pod, pod_is_ready};
@@ -18,6 +19,8 @@ pub const AT_ONCE: usize = 16;
 pub enum AdmissionFault {
     /// A ConfigMap or a Secret is missing. The text is like `secrets/db`.
     MissingObject(String),
+    /// The pod's node has all backends of this webhook, which would reject the successor.
+    OwnWebhook(String),
     Rejected {
         is_webhook_down: bool,
         /// The API server's message. It is not recorded, because a policy may quote the pod.
@@ -33,6 +36,10 @@ impl AdmissionFault {
                 "{workload} could start no new pod, because {object} is missing"
             ))
             .hint("create it again, then run this command again"),
+            Self::OwnWebhook(name) => OperationError::new(format!(
+                "{workload} would get no new pod, because that needs the webhook {name:.200}, which only its old pods serve"
+            ))
+            .hint("run a replica on another node, or exempt its namespace in the webhook's namespaceSelector"),
             Self::Rejected {
                 is_webhook_down,
                 message,
@@ -56,11 +63,16 @@ pub fn choose_samples(pods: &[Pod]) -> BTreeMap<String, &Pod> {
         .collect()
 }
 
-/// Returns why a copy of the pod would not start, or `None` if it would.
+/// Returns why a copy of the pod would not start, or `None` if it would. `webhooks` are those of
+/// [`list_webhooks`](crate::api_extensions::list_webhooks).
 pub async fn find_fault(
     kube: &KubeClient,
     pod: &Pod,
+    webhooks: &[Value],
 ) -> Result<Option<AdmissionFault>, OperationError> {
+    if let Some(name) = find_own_webhook(kube, pod, webhooks).await? {
+        return Ok(Some(AdmissionFault::OwnWebhook(name)));
+    }
     if let Some(object) = find_missing_object(kube, pod).await? {
         return Ok(Some(AdmissionFault::MissingObject(object)));
     }

@@ -1,12 +1,12 @@
 //! Reads the webhooks and the aggregated APIs, on which the API servers depend.
 
-use crate::settings::items;
+use crate::settings::{items, to_text};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use kopsrun_cluster::kube::KubeClient;
+use kopsrun_cluster::kube::{KubeClient, Pod, node_of};
 use kopsrun_step_engine::OperationError;
 use kube::core::{Selector, SelectorExt};
 use serde::{Deserialize, Serialize};
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Each kind of admission webhook, with the resource that configures it.
@@ -101,16 +101,83 @@ pub fn rejects_pod_while_down(webhook: &Json, namespace_labels: &Json, pod_label
         && is_selected(&webhook["objectSelector"], pod_labels)
 }
 
+/// Returns the webhooks of all configurations.
+pub async fn list_webhooks(kube: &KubeClient) -> Result<Vec<Json>, OperationError> {
+    let mut webhooks = Vec::new();
+    for resource in WEBHOOK_RESOURCES {
+        let path = format!("{WEBHOOK_API}/{resource}");
+        let configurations = kube.objects(&path).await?.use_to_refuse_or_wait();
+        for configuration in configurations.iter().flatten() {
+            webhooks.extend(items(&configuration["webhooks"]).cloned());
+        }
+    }
+    Ok(webhooks)
+}
+
+/// Returns the name of a webhook that the pod serves, that no other node serves, and that rejects the
+/// pod's successor while it is down. No pod that it covers could start after a drain.
+pub async fn find_own_webhook(
+    kube: &KubeClient,
+    pod: &Pod,
+    webhooks: &[Json],
+) -> Result<Option<String>, OperationError> {
+    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    for webhook in webhooks {
+        let service = &webhook["clientConfig"]["service"];
+        let name = service["name"].as_str().unwrap_or_default();
+        // Conditions may exempt its own pods.
+        let has_conditions = items(&webhook["matchConditions"]).next().is_some();
+        if service["namespace"] != namespace || !is_url_safe(name) || has_conditions {
+            continue;
+        }
+
+        let endpoints = list_ready_endpoints(kube, namespace, name).await?;
+        let endpoints = endpoints.unwrap_or_default();
+        let is_own = |one: &Json| one["targetRef"]["name"].as_str() == pod.metadata.name.as_deref();
+        let is_beside = |one: &Json| one["nodeName"].as_str() == node_of(pod);
+        if !endpoints.iter().any(is_own) || !endpoints.iter().all(is_beside) {
+            continue;
+        }
+
+        let container = kube
+            .object(&format!("/api/v1/namespaces/{namespace}"))
+            .await?;
+        let labels = &container.unwrap_or_default()["metadata"]["labels"];
+        if rejects_pod_while_down(webhook, labels, &json!(pod.metadata.labels)) {
+            return Ok(Some(to_text(&webhook["name"])));
+        }
+    }
+    Ok(None)
+}
+
+/// A webhook's configuration may have any text as a name, which becomes part of a URL.
+fn is_url_safe(name: &str) -> bool {
+    name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+}
+
+/// Returns `None` for Kubernetes 1.20, which doesn't serve this API version.
+async fn list_ready_endpoints(
+    kube: &KubeClient,
+    namespace: &str,
+    service: &str,
+) -> Result<Option<Vec<Json>>, OperationError> {
+    let path = format!(
+        "/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices?labelSelector=kubernetes.io/service-name={service}"
+    );
+    let slices = kube.objects(&path).await?.use_to_refuse_or_wait();
+    Ok(slices.map(|slices| {
+        let endpoints = slices.iter().flat_map(|slice| items(&slice["endpoints"]));
+        let ready = endpoints.filter(|one| one["conditions"]["ready"] != false);
+        ready.cloned().collect()
+    }))
+}
+
 async fn has_backend(
     kube: &KubeClient,
     namespace: &str,
     name: &str,
 ) -> Result<bool, OperationError> {
-    // Both names become part of a URL, and a webhook's configuration may have any text there.
-    if ![namespace, name]
-        .iter()
-        .all(|word| word.chars().all(|c| c.is_ascii_alphanumeric() || c == '-'))
-    {
+    if !is_url_safe(namespace) || !is_url_safe(name) {
         return Ok(false);
     }
 
@@ -120,17 +187,11 @@ async fn has_backend(
     else {
         return Ok(false);
     };
-    let path = format!(
-        "/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices?labelSelector=kubernetes.io/service-name={name}"
-    );
-    // Kubernetes 1.20 doesn't serve this API version.
-    let Some(slices) = kube.objects(&path).await?.use_for_display() else {
-        return Ok(true);
-    };
-
-    let mut endpoints = slices.iter().flat_map(|slice| items(&slice["endpoints"]));
-    Ok(service["spec"]["type"] == "ExternalName"
-        || endpoints.any(|one| one["conditions"]["ready"] != false))
+    let endpoints = list_ready_endpoints(kube, namespace, name).await?;
+    Ok(
+        service["spec"]["type"] == "ExternalName"
+            || endpoints.is_none_or(|ready| !ready.is_empty()),
+    )
 }
 
 pub async fn list_unavailable_apis(

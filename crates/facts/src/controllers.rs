@@ -6,7 +6,6 @@ use futures::future::try_join_all;
 use http::Method;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::kube::KubeClient;
-use kopsrun_cluster::kube::KubeError;
 use kopsrun_step_engine::hint::{OperatorHint, quote_value, suggest_command};
 use kopsrun_step_engine::{OperationError, WaitControl};
 use serde_json::{Value as Json, json};
@@ -132,12 +131,8 @@ pub async fn prove_deployments(
         .send("create a test Deployment", Method::POST, ALL, &deployment)
         .await
     {
-        // A policy of the cluster rejects it. That says nothing about the controllers.
-        Err(KubeError::Api { status, .. })
-            if [400, 403, 422].contains(&status.code) || status.message.contains("webhook") =>
-        {
-            return Ok(());
-        }
+        // That says nothing about the controllers.
+        Err(error) if error.is_rejected_by_policy() => return Ok(()),
         Err(error) if error.code() != 409 => return Err(error.into()),
         _ => {}
     }

@@ -1,11 +1,16 @@
-//! Plays the drain of one node through: the budgets that would never allow it to end, and the
+//! Plays the drain of one node through: the budgets and pods that would never allow it to end, and the
 //! workloads that it would interrupt. No I/O.
 
 use crate::classify_pods::describe_owner;
 use crate::placement::StrandedPod;
 use crate::pod_census::PodCensus;
-use crate::workloads::{has_finished, is_terminating, pod_label, workload_name};
-use kopsrun_cluster::kube::{DisruptionBudget, Pod, controller, pod_is_ready};
+use crate::workloads::{
+    awaits_only_finalizers, has_finished, is_terminating, pod_label, workload_name,
+};
+use jiff::{SignedDuration, Timestamp};
+use kopsrun_cluster::kube::{
+    DisruptionBudget, Node, Pod, controller, is_unreachable, pod_is_ready,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,11 +23,17 @@ const PLAIN_CONTROLLERS: [&str; 4] = [
     "StatefulSet",
 ];
 
+/// A pod that still runs so long after its grace period will not end by itself.
+const STUCK_LIMIT: SignedDuration = SignedDuration::from_mins(10);
+
 /// The effects of the drains of some nodes, one node at a time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainOutlook {
     /// A sentence for each reason why a drain would wait for ever.
     pub endless_waits: BTreeSet<String>,
+    /// The deleted pods that their kubelet can't stop, each with its node.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub stuck_pods: BTreeSet<String>,
     /// The workloads that have no Ready pod until their successors have started on other nodes.
     pub interrupted: BTreeSet<String>,
 }
@@ -42,6 +53,20 @@ impl NodeEvictions<'_> {
 }
 
 impl DrainOutlook {
+    /// Notes those of the node's `pods` that should have ended long ago. A drain doesn't wait for the
+    /// pods of an unreachable kubelet.
+    pub fn add_stuck_pods(&mut self, node: &Node, pods: &[Pod], now: Timestamp) {
+        let is_stuck = |pod: &&Pod| {
+            let due = pod.metadata.deletion_timestamp.as_ref();
+            due.is_some_and(|due| now.duration_since(due.0) > STUCK_LIMIT)
+                && !awaits_only_finalizers(pod)
+                && !is_unreachable(node)
+        };
+        let describe = |pod| format!("{} on {}", pod_label(pod), crate::node::name(node));
+        self.stuck_pods
+            .extend(pods.iter().filter(is_stuck).map(describe));
+    }
+
     pub fn add_node(
         &mut self,
         evictions: &NodeEvictions<'_>,
@@ -124,7 +149,7 @@ fn describe_endless_wait(budget: &DisruptionBudget, pod: &Pod, stranded: usize) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::test_objects::make_pod;
+    use crate::test_objects::{make_node, make_pod};
     use serde_json::{from_value, json};
 
     fn make_budget(desired: i32, expected: i32) -> DisruptionBudget {
@@ -172,6 +197,22 @@ mod tests {
         assert!(find(&["a", "b"], false, &twice).contains("several PodDisruptionBudgets"));
         assert_eq!(find(&["a", "a"], false, &twice[..1]), "");
         assert_eq!(find(&["a", "b"], true, &twice[..1]), "");
+    }
+
+    #[test]
+    fn a_pod_is_stuck_if_it_outlasts_its_grace_period_for_long() {
+        let is_stuck = |grace: i64, minutes| {
+            let mut pod = make_pod("web", "a", json!({}));
+            pod.metadata.deletion_timestamp = from_value(json!("1970-01-01T00:00:00Z")).ok();
+            pod.metadata.deletion_grace_period_seconds = Some(grace);
+            let now = Timestamp::UNIX_EPOCH + SignedDuration::from_mins(minutes);
+            let mut outlook = DrainOutlook::default();
+            outlook.add_stuck_pods(&make_node("a", json!({})), &[pod], now);
+            !outlook.stuck_pods.is_empty()
+        };
+        assert!(is_stuck(30, 11));
+        assert!(!is_stuck(30, 9));
+        assert!(!is_stuck(0, 11), "only a finalizer keeps it");
     }
 
     #[test]

@@ -11,6 +11,7 @@ use crate::pod_census::PodCensus;
 use crate::volumes::ClaimedVolumes;
 use crate::workloads::{has_finished, pod_label};
 use futures::future::try_join_all;
+use jiff::Timestamp;
 use kopsrun_cluster::kube::{
     DisruptionBudget, KubeClient, Node, Pod, Redacted, WrittenBy, pod_is_ready,
 };
@@ -132,6 +133,10 @@ impl LeavingPods {
                     classify_pod(pod, AllowedLosses::ALL) == PodAction::Evict
                         && !has_returned(pod, own_node)
                 });
+
+                if let Some(own) = own_node {
+                    leaving.outlook.add_stuck_pods(own, &pods, Timestamp::now());
+                }
 
                 // Read all pods of the cluster only when the first pod has to move.
                 if placement.is_none() && !pods.is_empty() {

@@ -427,6 +427,15 @@ pub fn is_terminating(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }
 
+/// Returns true if the kubelet is done with a deleted pod, so that only finalizers keep its object.
+/// The kubelet says so by deleting it again, without a grace period.
+pub fn awaits_only_finalizers(pod: &Pod) -> bool {
+    let statuses = pod.status.iter();
+    let mut containers = statuses.flat_map(|status| status.container_statuses.iter().flatten());
+    let is_running = containers.any(|one| one.state.iter().any(|state| state.running.is_some()));
+    pod.metadata.deletion_grace_period_seconds == Some(0) && !is_running
+}
+
 fn is_unschedulable(pod: &Pod) -> bool {
     let mut conditions = pod
         .status

@@ -3,6 +3,7 @@
 use super::{ClusterState, PlanChecks, PlanResult, StateReader};
 use kopsrun_cluster::kube::{DisruptionBudget, Node, Pod, Redacted};
 use kopsrun_facts::admission::{self, AdmissionFault};
+use kopsrun_facts::api_extensions::list_webhooks;
 use kopsrun_facts::data_copies::ApplicationData;
 use kopsrun_facts::kubeadm_add_ons::AddOnState;
 use kopsrun_facts::leaving_pods::{FragilePods, LeavingPods, PodSurroundings};
@@ -13,13 +14,14 @@ use kopsrun_facts::workloads::{pod_label, read_idle_templates};
 use kopsrun_step_engine::OperationError;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use tokio::sync::Semaphore;
+use tokio::sync::{OnceCell, Semaphore};
 
 /// The input of the dry runs that show whether a workload would get a new pod.
 pub(super) struct AdmissionTrials {
     /// The pods of the state with all their fields, by `namespace/name`.
     whole_pods: RefCell<BTreeMap<String, Pod>>,
     permits: Semaphore,
+    webhooks: OnceCell<Vec<serde_json::Value>>,
 }
 
 impl Default for AdmissionTrials {
@@ -27,6 +29,7 @@ impl Default for AdmissionTrials {
         Self {
             whole_pods: RefCell::default(),
             permits: Semaphore::new(admission::AT_ONCE),
+            webhooks: OnceCell::new(),
         }
     }
 }
@@ -176,8 +179,13 @@ impl ClusterState {
             let pod =
                 pod.ok_or_else(|| OperationError::new(format!("the pod {label} was not read")))?;
 
+            let kube = reader.kube().await?;
+            let webhooks = trials
+                .webhooks
+                .get_or_try_init(|| list_webhooks(kube))
+                .await?;
             let _permit = trials.permits.acquire().await;
-            admission::find_fault(reader.kube().await?, &pod).await
+            admission::find_fault(kube, &pod, webhooks).await
         })
         .map(Option::as_ref)
     }

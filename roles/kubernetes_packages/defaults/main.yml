@@ -9,7 +9,7 @@ kubernetes_package_version: "{{ kube_version | regex_replace('^v', '') }}"
 kubernetes_renews_certificates: true
 # Preflight checks of `kubeadm upgrade` whose errors are ignored.
 kubeadm_ignore_preflight_errors: []
-# kopsrun turns it on if only the cordoned node could run kubeadm's test Job.
+# kopsrun turns it on if only the cordoned node could run kubeadm's test Job, or if a policy rejects its pod.
 kubernetes_skips_test_job: false
 # kopsrun sets this: phases of `kubeadm upgrade` that would undo what the operator has done to an add-on.
 kubernetes_skipped_phases: []

@@ -4,6 +4,8 @@ mod balanced;
 pub mod guide;
 pub mod jobs;
 mod loopback_members;
+mod moved_server;
 mod old_versions;
+mod policies;
 mod public_addresses;
 mod small_clusters;

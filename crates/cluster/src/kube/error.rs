@@ -56,6 +56,12 @@ impl KubeError {
         }
     }
 
+    /// Returns true if a quota, a policy or a webhook of the cluster has rejected the object.
+    pub fn is_rejected_by_policy(&self) -> bool {
+        matches!(self, Self::Api { status, .. }
+            if [400, 403, 422].contains(&status.code) || status.message.contains("webhook"))
+    }
+
     /// Returns true if another API server would give the same answer, so that a retry is useless.
     pub fn is_final(&self) -> bool {
         match self {

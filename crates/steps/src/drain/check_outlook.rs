@@ -17,11 +17,24 @@ pub fn find_only_node(nodes: &[Node]) -> Option<&str> {
     }
 }
 
-/// Refuses a drain that would never end, unless the operator allows downtime.
+fn refuse_stuck_pods(outlook: &DrainOutlook) -> Result<(), OperationError> {
+    if outlook.stuck_pods.is_empty() {
+        return Ok(());
+    }
+    Err(OperationError::new(format!(
+        "these pods are stuck in Terminating, and would block the drain for ever: {}",
+        list_some(&outlook.stuck_pods)
+    ))
+    .hint("see on the node why they don't stop: journalctl -u kubelet")
+    .hint("if it does no harm that one runs beside its successor: kubectl delete pod --force -n NAMESPACE NAME"))
+}
+
+/// Refuses a drain that would never end. A budget is no reason if the operator allows downtime.
 pub(crate) fn refuse_endless_drain(
     outlook: &DrainOutlook,
     settings: &DrainSettings,
 ) -> Result<(), OperationError> {
+    refuse_stuck_pods(outlook)?;
     if outlook.endless_waits.is_empty() || settings.allow_downtime {
         return Ok(());
     }

@@ -70,7 +70,7 @@ pub(crate) fn check_successors(
 }
 
 /// Creates a pod that fits no node, and waits until a scheduler reports that. A Lease would show
-/// only that the process is alive.
+/// only that the process is alive, but has to do if the cluster's policy rejects that pod.
 ///
 /// # Errors
 /// No scheduler processes the pod, or it can't be created.
@@ -91,7 +91,10 @@ pub async fn prove_scheduler(
 
     // A run that was killed may have left such a pod behind.
     kube.force_delete_pod(&pod).await?;
-    kube.create_pod(&pod).await?;
+    match kube.create_pod(&pod).await {
+        Err(error) if error.is_rejected_by_policy() => return Ok(()),
+        created => created?,
+    }
 
     let probe = async || {
         let listed = kube.system_pods(LABEL).await?;

@@ -24,7 +24,6 @@ pub(super) fn failure(
     let mut advice = IndexSet::new();
     let mut can_time_help = true;
     for &(pod, refusal) in left {
-        let finalizers = pod.metadata.finalizers.as_deref().unwrap_or_default();
         let state = match (is_terminating(pod), refusal) {
             (false, Some(why)) => {
                 let guards = budgets.iter().filter(|budget| budget.guards(pod));
@@ -40,9 +39,6 @@ pub(super) fn failure(
                 )
             }
             (false, None) => "not evicted yet".to_owned(),
-            (true, _) if !finalizers.is_empty() => {
-                format!("waiting for finalizers: {}", finalizers.join(", "))
-            }
             (true, _) => {
                 advice.insert(format!(
                     "if a container can't be killed, reboot the machine; first check the log on {node}: journalctl -u kubelet"

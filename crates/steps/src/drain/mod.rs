@@ -21,7 +21,7 @@ use kopsrun_facts::classify_pods::{
 };
 use kopsrun_facts::leaving_pods::FragilePods;
 use kopsrun_facts::volumes::ClaimedVolumes;
-use kopsrun_facts::workloads::{has_finished, is_terminating, pod_label};
+use kopsrun_facts::workloads::{awaits_only_finalizers, has_finished, is_terminating, pod_label};
 use kopsrun_state::{ClusterState, PlanResult};
 use kopsrun_step_engine::hint::{OperatorHint, suggest_options};
 use kopsrun_step_engine::wording::list_some;
@@ -460,13 +460,13 @@ async fn remaining_pods<'a>(
     node: &str,
     pods: &'a [Pod],
 ) -> Result<Vec<&'a Pod>, KubeError> {
-    let (ending, running): (Vec<&Pod>, Vec<&Pod>) =
-        pods.iter().partition(|pod| is_terminating(pod));
-    if ending.is_empty() || !running.is_empty() {
-        return Ok(pods.iter().collect());
+    let left = pods.iter().filter(|pod| !awaits_only_finalizers(pod));
+    let left: Vec<&Pod> = left.collect();
+    if left.is_empty() || !left.iter().all(|pod| is_terminating(pod)) {
+        return Ok(left);
     }
     match kube.node(node).await? {
-        Some(node) if !is_unreachable(&node) => Ok(ending),
+        Some(node) if !is_unreachable(&node) => Ok(left),
         _ => Ok(Vec::new()),
     }
 }

@@ -137,6 +137,9 @@ impl NodeLosses {
         if survey.evict.is_empty() {
             return Ok(losses);
         }
+        if let Some(own) = nodes.iter().find(|one| node::name(one) == name) {
+            losses.outlook.add_stuck_pods(own, &evicted, state.now());
+        }
         if let Some(only) = drain::find_only_node(nodes)
             && successor.is_none()
         {
