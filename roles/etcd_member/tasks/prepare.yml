@@ -29,10 +29,12 @@
     state: directory
     mode: "0755"
 
+# A broken source matters only if the packages can't be had.
 - name: Refresh the package lists
-  shell: |
-    # A broken source matters only if the packages can't be had.
-    [ ! -e /etc/debian_version ] || apt-get -q update || true
+  command:
+    argv: [apt-get, -q, update]
+    removes: /etc/debian_version
+  failed_when: false
   when: etcd_packages | length > 0
 
 - name: Install Docker

@@ -1,8 +1,10 @@
 ---
+# A broken source matters only if the packages can't be had.
 - name: Refresh the package lists
-  shell: |
-    # A broken source matters only if the packages can't be had.
-    [ ! -e /etc/debian_version ] || apt-get -q update || true
+  command:
+    argv: [apt-get, -q, update]
+    removes: /etc/debian_version
+  failed_when: false
   when: (kubernetes_packages + container_runtime_packages | default([])) | length > 0 and not node_has_bundle
 
 - name: Install the packages that the inventory names

@@ -24,7 +24,7 @@ webhooks:
 /// Gives containerd an update: its own files, with a higher revision. Its installation restarts it.
 const CONTAINERD_UPDATE: &str = r#"set -e
 mkdir -p /tmp/p/DEBIAN /srv/runtime
-dpkg -L containerd | while read -r file; do [ ! -f "$file" ] || cp --parents -p "$file" /tmp/p; done
+dpkg -L containerd | while read -r file; do [ ! -f "$file" ] || install -D -m "$(stat -Lc %a "$file")" "$file" "/tmp/p$file"; done
 dpkg -s containerd | sed '/^Status:/d; /^Conffiles:/d; /^ \/etc/d; /^Version:/s/$/+1/' >/tmp/p/DEBIAN/control
 for part in conffiles postinst; do cp /var/lib/dpkg/info/containerd.$part /tmp/p/DEBIAN/$part; done
 cd /srv/runtime

@@ -60,7 +60,7 @@ pub(super) fn decide(cx: &RunContext, state: &ClusterState) -> PlanResult<Addres
     }
     Ok(AddressChange {
         cx: cx.clone(),
-        is_control_plane: groups::control_plane_hosts(site).contains(&name),
+        is_control_plane: host.machine()?.api_server_address().is_some(),
         host: name,
         former,
         new,

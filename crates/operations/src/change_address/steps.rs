@@ -22,7 +22,7 @@ use kopsrun_step_engine::{OperationError, PlanPart, host_files};
 use kopsrun_steps::reconfigure::replace_files::{FileReplacement, RestartCourse};
 use kopsrun_steps::route::balancers::UpdateBalancers;
 use kopsrun_steps::route::move_endpoint::{self, EndpointMove};
-use kopsrun_steps::supervise;
+use kopsrun_steps::{daemon_sets, supervise};
 use kopsrun_tools::sign_certs::sign_with_names;
 use std::collections::BTreeSet;
 use std::slice;
@@ -46,7 +46,7 @@ pub(super) fn plan_steps(change: &Arc<AddressChange>) -> PlanPart {
     ];
     let finish = StepDefinition::once("address-done", AddressChange::finish)
         .title("Finish the change")
-        .sentence("name the objects that still have the old address, and remove the mark");
+        .sentence("name the objects that still have the old address, and wait for kube-proxy");
 
     let mut part = PlanPart::from_steps(of_etcd.map(|step| step.bind_context(change)));
     if change.is_control_plane {
@@ -194,6 +194,9 @@ impl AddressChange {
     async fn finish(&self) -> Result<String, OperationError> {
         if self.is_control_plane {
             self.warn_of_former_address().await?;
+            // Until kube-proxy has restarted, the Service `kubernetes` leads to the old address.
+            let kube = self.cx.kube().await?;
+            daemon_sets::wait_for_rollouts(kube, supervise::START_LIMIT, self.cx.wait()).await?;
         }
         self.cx.site.host(&self.host).await?.remove(MARK).await?;
         Ok(String::new())
