@@ -56,6 +56,12 @@ fn the_only_control_plane_node_takes_its_cluster_to_a_new_address() {
     let objects = lab.sh("node1", &objects);
     assert!(!objects.contains("10.99.0.11:"), "{objects}");
 
+    // kube-proxy keeps an empty nftables chain for the old endpoint until its next change, and would use that again.
+    lab.sh(
+        "node1",
+        &format!("{kubectl} create service clusterip next --tcp=80"),
+    );
+
     // The way back is the same, and lets the usual checks find the node.
     lab.change_address("node1", 91, 11);
     lab.sh(
