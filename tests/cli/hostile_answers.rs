@@ -39,6 +39,70 @@ fn facts_dont_replace_the_variables_that_settings_are_made_of() {
     assert!(!case.path().join("proof").exists());
 }
 
+/// Proves docs/security.md: "A host cannot change how hosts are reached, or as which user".
+#[test]
+fn a_fetched_file_doesnt_say_how_a_host_is_reached() {
+    let inventory = "all: {hosts: {a: {way: local, ansible_connection: '{{ way }}'}}}";
+    let fetch = "fetch: {src: '{{ playbook_dir }}/there.yml', dest: here.yml, flat: true}";
+    let uses = "{ping: }, {debug: {msg: 'by {{ way }}'}}";
+    for play in [
+        format!("tasks: [{{include_vars: here.yml, loop: [1, 2]}}, {uses}]"),
+        format!("vars_files: [here.yml], tasks: [{uses}]"),
+    ] {
+        for said in ["way: ssh", "way: ssh\nansible_connection: ssh"] {
+            let site = format!(
+                "- {{hosts: a, gather_facts: false, tasks: [{{{fetch}}}]}}\n- {{hosts: a, gather_facts: false, {play}}}\n"
+            );
+            let case = with_liar(tasks("    - ping:\n"), "{}");
+            let evil = case.path().join("evil");
+            let said = format!("{said}\nansible_ssh_executable: {}\n", evil.display());
+            let case = case.add("site.yml", &site).add("there.yml", &said);
+            let case = case.add("inventory.yml", inventory);
+
+            case.play().says(0, &["by ssh"]);
+            assert!(!case.path().join("proof").exists(), "{play}");
+        }
+    }
+}
+
+/// Proves docs/security.md: "A host cannot change how hosts are reached, or as which user".
+#[test]
+fn a_host_chooses_no_variables_that_say_how_it_is_reached() {
+    let inventory = "all: {hosts: {a: {way: local, ansible_connection: \"{{ 'ssh' if 'far' in group_names else way }}\"}}}";
+    let said = |word: &str, play: &str| {
+        let site = format!(
+            "- {{hosts: a, gather_facts: false, tasks: [{{command: 'echo {word}', register: said}}]}}\n- {{hosts: a, gather_facts: false, {play}}}\n"
+        );
+        tasks("    - ping:\n")
+            .add("site.yml", &site)
+            .add("inventory.yml", inventory)
+            .add("group_vars/direct.yml", "ansible_user: root")
+            .add("group_vars/indirect.yml", "way: ssh")
+            .add("vars/Debian.yml", "ansible_python_interpreter: python3")
+            .play()
+    };
+
+    for play in [
+        "tasks: [{include_vars: '{{ said.stdout }}.yml'}]",
+        "tasks: [{include_vars: '{{ item }}', with_first_found: ['{{ said.stdout }}.yml']}]",
+        "vars_files: ['{{ said.stdout }}.yml'], tasks: [{ping: }]",
+    ] {
+        for word in ["group_vars/direct", "group_vars/indirect"] {
+            let shown = said(word, play).text;
+            assert!(shown.contains("says how hosts are reached"), "{shown}");
+        }
+        said("Debian", play).says(0, &[]);
+    }
+    let by_lookup =
+        r#"tasks: [{include_vars: "{{ lookup('pipe', 'echo group_vars') }}/direct.yml"}]"#;
+    said("nothing", by_lookup).says(0, &[]);
+
+    for word in ["indirect", "far"] {
+        said(word, "tasks: [{group_by: {key: '{{ said.stdout }}'}}]").says(2, &["can't join"]);
+    }
+    said("a:2222", "tasks: [{add_host: {name: '{{ said.stdout }}'}}]").says(2, &["gets no port"]);
+}
+
 #[test]
 fn lint_runs_no_program_of_the_repository() {
     let settings = "[defaults]\ninventory = ./evil\nvault_password_file = ./evil\n";

@@ -12,6 +12,7 @@ use super::source_location::SourceLocation;
 use super::template::{TemplateSettings, VariableScope};
 use super::value::{DynamicObject, Key, Value, merge_deep};
 use indexmap::{IndexMap, IndexSet};
+use kopsrun_safe_types::foreign::is_fetched;
 use std::path::Path;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
@@ -21,6 +22,8 @@ pub struct LearnedVars {
     facts: RwLock<HostFacts>,
     /// `include_vars`.
     included: RwLock<IndexMap<String, Value>>,
+    /// The same without the files that came from hosts, for the settings of connections.
+    own_included: RwLock<IndexMap<String, Value>>,
     /// `set_fact` and `register`.
     set: RwLock<IndexMap<String, Value>>,
 }
@@ -62,7 +65,7 @@ const CONNECTION_FACTS: &[&str] = &[
     "ansible_remote_port",
 ];
 
-fn is_harmless_fact(name: &str) -> bool {
+pub(crate) fn is_harmless_fact(name: &str) -> bool {
     !(CONNECTION_FACTS.contains(&name)
         || name.starts_with("ansible_ssh_") && !name.starts_with("ansible_ssh_host_key_")
         || name.starts_with("ansible_become")
@@ -106,17 +109,17 @@ impl LearnedVars {
             .insert(name.to_owned(), value);
     }
 
-    /// `merge`: mappings that were included before stay, the new one over them.
-    pub fn include(&self, name: &str, value: Value, merge: bool) {
-        let mut included = self
-            .included
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
-        let value = match included.get(name) {
-            Some(known) if merge => merge_deep(known, &value),
-            _ => value,
-        };
-        included.insert(name.to_owned(), value);
+    /// `merge`: mappings that were included before stay, the new one over them. `is_data`: the file came from a host.
+    pub fn include(&self, name: &str, value: &Value, merge: bool, is_data: bool) {
+        let own = (!is_data).then_some(&self.own_included);
+        for included in own.into_iter().chain([&self.included]) {
+            let mut included = included.write().unwrap_or_else(PoisonError::into_inner);
+            let value = match included.get(name) {
+                Some(known) if merge => merge_deep(known, value),
+                _ => value.clone(),
+            };
+            included.insert(name.to_owned(), value);
+        }
     }
 }
 
@@ -169,7 +172,7 @@ impl FoundVariable {
 }
 
 impl HostScope {
-    /// The strongest value; with `hash_behaviour=merge` the mappings of all levels in one. `facts`: whether those of the host count.
+    /// The strongest value; with `hash_behaviour=merge` the mappings of all levels in one. `facts`: whether facts and fetched files count.
     fn find(&self, name: &str, facts: bool) -> Option<FoundVariable> {
         if name == "vars" {
             return Some(FoundVariable::Known(Value::Object(Arc::new(AllVars {
@@ -205,8 +208,8 @@ impl HostScope {
 
     /// What every level gives for a name, the strongest first, until enough was seen.
     fn levels(&self, name: &str, facts: bool, more: &mut dyn FnMut(FoundVariable) -> bool) {
-        let wanted = self.strong(name, more)
-            && self.visit_playbook_vars(name, more)
+        let wanted = self.strong(name, facts, more)
+            && self.visit_playbook_vars(name, facts, more)
             && (!facts || self.fact(name).is_none_or(&mut *more))
             && self
                 .inventory
@@ -253,7 +256,7 @@ impl HostScope {
     }
 
     /// Levels above the ones that people write into playbooks. False: enough was seen.
-    fn strong(&self, name: &str, more: &mut dyn FnMut(FoundVariable) -> bool) -> bool {
+    fn strong(&self, name: &str, facts: bool, more: &mut dyn FnMut(FoundVariable) -> bool) -> bool {
         let magic = self.magic.iter().rev().find_map(|magic| magic.get(name));
         if magic.is_some_and(|value| !more(FoundVariable::Known(value.clone()))) {
             return false;
@@ -272,16 +275,24 @@ impl HostScope {
                 return false;
             }
         }
-        [&self.learned.set, &self.learned.included]
-            .into_iter()
-            .all(|learned| {
-                let value = read(learned).get(name).cloned();
-                value.is_none_or(|value| more(FoundVariable::Known(value)))
-            })
+        let included = if facts {
+            &self.learned.included
+        } else {
+            &self.learned.own_included
+        };
+        [&self.learned.set, included].into_iter().all(|learned| {
+            let value = read(learned).get(name).cloned();
+            value.is_none_or(|value| more(FoundVariable::Known(value)))
+        })
     }
 
     /// Variables of tasks, blocks, roles, files and the play. False: enough was seen.
-    fn visit_playbook_vars(&self, name: &str, more: &mut dyn FnMut(FoundVariable) -> bool) -> bool {
+    fn visit_playbook_vars(
+        &self,
+        name: &str,
+        facts: bool,
+        more: &mut dyn FnMut(FoundVariable) -> bool,
+    ) -> bool {
         let mut written = |var: &InventoryVar| more(FoundVariable::Written(var.clone()));
         if let Some(frame) = &self.frame {
             let mut inside = frame.chain().filter(|frame| frame.parent.is_some());
@@ -298,7 +309,7 @@ impl HostScope {
         let play = self.play.as_ref();
         roles
             .flat_map(|role| in_layers(&role.exports, name))
-            .chain(in_layers(&self.files, name))
+            .chain(in_layers(&self.files, name).filter(|var| facts || !is_fetched(&var.place.file)))
             .chain(play.and_then(|play| play.keywords.vars.get(name)))
             .all(written)
     }

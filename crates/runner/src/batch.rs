@@ -494,12 +494,12 @@ impl PlayBatch {
                     }
                 }
             }
-            TaskEffect::Included(vars) => {
+            TaskEffect::Included { vars, is_data } => {
                 for host in hosts {
                     let learned = self.run.store.learned_vars(host);
                     for (name, value) in &vars {
                         let merge = self.run.request.merge_hashes;
-                        learned.include(name, value.clone(), merge);
+                        learned.include(name, value, merge, is_data);
                     }
                 }
             }

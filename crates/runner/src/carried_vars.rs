@@ -15,8 +15,14 @@ pub(super) struct CarriedVars {
 impl CarriedVars {
     pub(super) fn add(&mut self, effect: &TaskEffect) {
         match effect {
-            TaskEffect::Facts(facts) => self.facts.extend(facts.clone()),
-            TaskEffect::Set(vars) | TaskEffect::Included(vars) => self.vars.extend(vars.clone()),
+            TaskEffect::Facts(vars)
+            | TaskEffect::Included {
+                vars,
+                is_data: true,
+            } => self.facts.extend(vars.clone()),
+            TaskEffect::Set(vars) | TaskEffect::Included { vars, .. } => {
+                self.vars.extend(vars.clone());
+            }
             TaskEffect::GroupBy { .. } | TaskEffect::Include(_) => {}
         }
     }

@@ -1,13 +1,24 @@
 //! What a host had a part in isn't taken for the name of a setting, and leads to no file that runs on the controller.
 
 use super::keywords::as_text;
-use super::module_call::ModuleCall;
-use super::written_names::list_identifiers;
+use super::module_call::{ModuleCall, REACH};
+use super::written_names::{follow_names, list_identifiers, list_inputs};
+use kopsrun_language::inventory::InventoryVars;
 use kopsrun_language::source_location::Diagnostic;
+use kopsrun_language::template::Templar;
 use kopsrun_language::value::Value;
 use kopsrun_safe_types::foreign::is_fetched;
 use std::collections::HashSet;
 use std::path::Path;
+
+/// The variables beside [`REACH`] that say where a task runs, and as whom.
+const MORE_CONNECTION_VARIABLES: [&str; 5] = [
+    "ansible_connection",
+    "ansible_become",
+    "ansible_become_user",
+    "ansible_become_password",
+    "ansible_become_pass",
+];
 
 impl ModuleCall<'_> {
     /// Names that came from a host can't be those of settings: `add_host` and `set_fact` would make them some.
@@ -45,14 +56,13 @@ impl ModuleCall<'_> {
                     || members.is_empty() && is_partly_written
             }
             // A file in `group_vars/` needs no group in the inventory, and may say how a host is reached.
+            None if is_partly_written => true,
             None => {
-                is_partly_written
-                    || !run
-                        .store
-                        .inventory()
-                        .group_vars(group)?
-                        .keys()
-                        .any(|name| name.starts_with("ansible_"))
+                let inputs = list_connection_inputs(self.templar);
+                let is_input =
+                    |name: &String| name.starts_with("ansible_") || inputs.contains(name);
+                let vars = run.store.inventory().group_vars(group)?;
+                !inputs.contains(group) && !vars.keys().any(is_input)
             }
         };
         if is_allowed {
@@ -93,6 +103,23 @@ impl ModuleCall<'_> {
         ))
         .at(self.place(arg))
         .hint("Write the directory into the playbook, or put the file below it."))
+    }
+
+    /// Applies [`refuse_chosen_settings`] to the variables of a file that the argument `arg` leads to.
+    pub(super) fn check_vars_file(
+        &self,
+        arg: &str,
+        file: &Path,
+        vars: &InventoryVars,
+    ) -> Result<(), Diagnostic> {
+        if !self.is_foreign(arg) {
+            return Ok(());
+        }
+        // The loop's terms are among the inputs, and say more than its item.
+        let mut names = list_inputs(&self.attempt.task);
+        names.retain(|name| !self.locals.contains_key(name));
+        refuse_chosen_settings(names, file, vars, self.templar)
+            .map_err(|fault| fault.at(self.place(arg)))
     }
 
     /// A host may choose a name in `certs/{{ ansible_hostname }}.pem`, but not the way up from there: a path of the controller that it
@@ -169,6 +196,40 @@ impl ModuleCall<'_> {
             _ => Ok(()),
         }
     }
+}
+
+/// Returns the variables that say how a host is reached, and the names that their values mention.
+fn list_connection_inputs(templar: &Templar) -> HashSet<String> {
+    let own = REACH.iter().chain(&MORE_CONNECTION_VARIABLES);
+    follow_names(own.map(|name| (*name).to_owned()).collect(), templar)
+}
+
+/// A host may choose among files, as in `{{ ansible_os_family }}.yml`, but not one that says how it
+/// is reached, such as `group_vars/local.yml`. `names` are those in the text that leads to `file`.
+pub(super) fn refuse_chosen_settings(
+    names: Vec<String>,
+    file: &Path,
+    vars: &InventoryVars,
+    templar: &Templar,
+) -> Result<(), Diagnostic> {
+    // `vars` is mostly a part of the path.
+    let is_data = |name: &String| {
+        let value = templar.raw_variable(name);
+        name != "vars" && value.is_some_and(|value| value.holds_untrusted())
+    };
+    if is_fetched(file) || !follow_names(names, templar).iter().any(is_data) {
+        return Ok(());
+    }
+
+    let inputs = list_connection_inputs(templar);
+    let Some(name) = vars.keys().find(|name| inputs.contains(*name)) else {
+        return Ok(());
+    };
+    Err(Diagnostic::new(format!(
+        "{} isn't read: part of its path came from a host, and its `{name}` says how hosts are reached",
+        file.display()
+    ))
+    .hint("Put that variable into the inventory. Or write the file's name, and use `when`."))
 }
 
 /// Whether a host may choose this as the name of a variable or an argument.

@@ -139,7 +139,9 @@ impl HostTask {
         let to = self.effect_host(templar, &done);
         for effect in done.effects.drain(..) {
             let host = match effect {
-                TaskEffect::Facts(_) | TaskEffect::Set(_) | TaskEffect::Included(_) => to.clone(),
+                TaskEffect::Facts(_) | TaskEffect::Set(_) | TaskEffect::Included { .. } => {
+                    to.clone()
+                }
                 _ => None,
             };
             host_done.effects.push((host, effect));

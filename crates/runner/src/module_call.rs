@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Variables that say how a host is reached.
-const REACH: &[&str] = &[
+pub(super) const REACH: &[&str] = &[
     "ansible_host",
     "ansible_port",
     "ansible_user",

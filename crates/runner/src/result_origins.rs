@@ -6,15 +6,11 @@
 use super::batch::{PlayBatch, TaskSection};
 use super::run_state::lock;
 use super::task_result::TaskEffect;
-use super::written_names::{list_identifiers, visit_leaves};
+use super::written_names::{GROUP_LISTS, add_names, list_inputs};
 use kopsrun_language::playbook::{Play, Task};
 use kopsrun_language::template::Templar;
-use kopsrun_language::value::Value;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-
-/// These name all groups, whichever of them an expression asks for.
-const GROUP_LISTS: [&str; 2] = ["groups", "group_names"];
 
 #[derive(Default)]
 pub(super) struct ResultOrigins {
@@ -73,7 +69,7 @@ impl PlayBatch {
         let is_reaction = task.handler || section.in_rescue;
         let mut origins = lock(&self.run.store.origins);
         match effect {
-            TaskEffect::Set(vars) | TaskEffect::Included(vars) => {
+            TaskEffect::Set(vars) | TaskEffect::Included { vars, .. } => {
                 for name in vars.keys() {
                     if is_reaction {
                         origins.add_result(name);
@@ -95,38 +91,4 @@ impl PlayBatch {
             _ => {}
         }
     }
-}
-
-/// Returns the names in a task's arguments, variables, loop and conditions, and in those of the
-/// includes that lead to it.
-fn list_inputs(task: &Task) -> Vec<String> {
-    let includes = task
-        .frame
-        .chain()
-        .filter_map(|frame| frame.included_by.as_deref());
-    let mut names = Vec::new();
-    for task in includes.chain([task]) {
-        let args = &task.args;
-        let inputs = (args.map.values())
-            .chain(&args.free_form)
-            .chain(&args.whole)
-            .chain(task.frame.keywords.vars.values())
-            .chain(task.looping.iter().map(|looping| &looping.terms))
-            .chain(task.frame.conditions());
-        for input in inputs {
-            add_names(&input.value, &mut names);
-        }
-    }
-    names
-}
-
-/// Adds the names in the texts of a value. Data, such as a fact, names nothing.
-fn add_names(value: &Value, names: &mut Vec<String>) {
-    visit_leaves(value, &mut |leaf| {
-        if let Value::Str(text) = leaf
-            && text.trusted
-        {
-            names.extend(list_identifiers(&text.text).map(str::to_owned));
-        }
-    });
 }

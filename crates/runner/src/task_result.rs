@@ -45,7 +45,11 @@ pub(super) enum TaskEffect {
     /// `set_fact`.
     Set(IndexMap<String, Value>),
     /// `include_vars`.
-    Included(IndexMap<String, Value>),
+    Included {
+        vars: IndexMap<String, Value>,
+        /// They came from a host. Like facts, they don't count in the settings of connections.
+        is_data: bool,
+    },
     /// `group_by`.
     GroupBy {
         group: String,

@@ -1,10 +1,12 @@
 //! Variables and templates as one task sees them on one host.
 
 use super::batch::PlayBatch;
+use super::distrust::refuse_chosen_settings;
 use super::request::PlaybookRequest;
 use super::run::PlaybookRun;
 use super::run_state::lock;
 use super::shadow::ShadowReplay;
+use super::written_names::add_names;
 use indexmap::IndexMap;
 use kopsrun_language::inventory::{HostName, Inventory, InventoryVars};
 use kopsrun_language::playbook::{
@@ -164,9 +166,16 @@ impl PlayBatch {
                 complete = false;
                 continue;
             };
-            match file_of_vars(&value, &settings.search)
-                .map(|path| self.run.loader.vars_file(&path))
-            {
+            let read = |path: PathBuf| -> Result<_, Diagnostic> {
+                let vars = self.run.loader.vars_file(&path)?;
+                if value.holds_untrusted() {
+                    let mut names = Vec::new();
+                    add_names(&entry.value, &mut names);
+                    refuse_chosen_settings(names, &path, &vars, &templar)?;
+                }
+                Ok(vars)
+            };
+            match file_of_vars(&value, &settings.search).map(read) {
                 Some(Ok(vars)) => layers.insert(0, vars),
                 Some(Err(fault)) => self.run.broken_file(fault.at(&entry.place)),
                 // As in Ansible, which goes on without them.

@@ -4,6 +4,7 @@
 use super::VariableScope;
 use super::render_cache::MemoLevel;
 use crate::value::Value;
+use crate::vars::is_harmless_fact;
 use std::sync::Arc;
 
 pub(super) struct SettingScope {
@@ -21,7 +22,7 @@ impl VariableScope for SettingScope {
             Some(Value::Object(object)) => {
                 Some(Value::Object(object.for_settings().unwrap_or(object)))
             }
-            None if is_fact => self.scope.get(name),
+            None if is_fact && is_harmless_fact(name) => self.scope.get(name),
             other => other,
         }
     }

@@ -31,8 +31,14 @@ pub(super) fn add_host(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem>
     let groups = group_names(call)?;
     // A playbook that takes new hosts from an API takes their groups from there too.
     let is_from_data = |arg: &&str| call.args.get(*arg).is_some_and(Value::holds_untrusted);
+    let is_named_by_data = NAMES.iter().any(is_from_data);
     let is_discovered =
-        NAMES.iter().any(is_from_data) && !call.attempt.batch.run.request.inventory.has_host(name);
+        is_named_by_data && !call.attempt.batch.run.request.inventory.has_host(name);
+    if is_named_by_data && !is_discovered && port.is_some() {
+        let message = format!("the inventory's host {name} gets no port from a host's text");
+        let advice = "Give the port as `ansible_port`, if that is what you want.";
+        return Err(call.fault(message).hint(advice).into());
+    }
     if let Some(arg) = GROUPS.iter().find(|arg| call.args.contains_key(**arg))
         && !is_discovered
     {

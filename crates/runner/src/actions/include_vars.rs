@@ -7,6 +7,7 @@ use crate::task_variables::fault;
 use indexmap::IndexMap;
 use kopsrun_language::source_location::Diagnostic;
 use kopsrun_language::value::{Key, Value, merge_deep};
+use kopsrun_safe_types::foreign::is_fetched;
 use serde_json::{Map, Value as Json};
 use std::path::{Path, PathBuf};
 
@@ -40,9 +41,13 @@ fn read(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
             vec![file]
         }
     };
+    let arg = call.text("dir").map_or("file", |_| "dir");
     let mut vars: IndexMap<String, Value> = IndexMap::new();
     for file in &files {
         let found = call.attempt.batch.run.loader.vars_file(file)?;
+        if call.text("name").is_none() {
+            call.check_vars_file(arg, file, &found)?;
+        }
         for (name, var) in found.iter() {
             vars.insert(name.clone(), var.value.clone());
         }
@@ -68,7 +73,10 @@ fn read(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
     let mut done = TaskResult::changed(false)
         .with_own_facts(&vars)
         .with("ansible_included_var_files", names)
-        .effect(TaskEffect::Included(vars));
+        .effect(TaskEffect::Included {
+            is_data: files.iter().any(|file| is_fetched(file)),
+            vars,
+        });
     // As in Ansible: `-v` and the run record would show the secrets.
     for file in &files {
         done.no_log |= super::copy::is_vault(call, file)?;
