@@ -1,6 +1,6 @@
 //! The facts about TCP connections between machines.
 
-use super::{ClusterHost, ClusterState, PlanResult};
+use super::{ClusterHost, ClusterState, PlanOutcome, PlanResult};
 use kopsrun_facts::ports::{self, HostFirewall, PortListener, PortProbe};
 use std::collections::BTreeSet;
 
@@ -61,5 +61,10 @@ impl<'a> ClusterHost<'a> {
             ports::connect_to_server(remote, &server, port).await
         })
         .copied()
+    }
+
+    /// Returns true if the machine gets a TCP connection to this address or name.
+    pub fn reaches_port(self, address: &str, port: u16) -> PlanResult<bool> {
+        Ok(self.require_open_port(address, port).attempt()?.is_ok())
     }
 }

@@ -9,3 +9,10 @@ mod old_versions;
 mod policies;
 mod public_addresses;
 mod small_clusters;
+
+use crate::machines::FinishedCommand;
+use crate::machines::kubernetes::KubeCluster;
+
+fn run(cluster: &KubeCluster, line: &str) -> FinishedCommand {
+    cluster.0.kopsrun(&Vec::from_iter(line.split(' ')))
+}

@@ -46,6 +46,7 @@ fn the_only_control_plane_node_takes_its_cluster_to_a_new_address() {
     lab.kill_after(&RECOVER, "control-plane");
     let ran = lab.kopsrun(&RECOVER);
     ran.says(0, &["was interrupted", "2 of 2 nodes are Ready"]);
+    assert!(!ran.text().contains("doesn't answer at"), "{ran}");
 
     let search = "grep -rlF 10.99.0.11 /etc/kubernetes /etc/default /var/lib/kubelet/*.env /var/lib/kopsrun-address-change";
     for host in ["node1", "node4"] {

@@ -1,8 +1,9 @@
 //! Policies and leftovers that most clusters gain over the years. Each has stopped somebody's drain or upgrade.
 
+use super::run;
 use crate::cluster_check::ClusterCheck;
+use crate::machines::TestLab;
 use crate::machines::kubernetes::{KubeCluster, NEW, OLD};
-use crate::machines::{FinishedCommand, TestLab};
 
 const NODES: [&str; 3] = ["node1", "node4", "node5"];
 const QUICKLY: &str = "--yes --soak=0 --skip-check=backup";
@@ -31,10 +32,6 @@ cd /srv/runtime
 dpkg-deb -Znone --build /tmp/p containerd.deb
 { cat /tmp/p/DEBIAN/control; printf 'Filename: ./containerd.deb\nSize: %s\nSHA256: %.64s\n' $(stat -c %s containerd.deb) "$(sha256sum containerd.deb)"; } >Packages
 echo 'deb [trusted=yes] file:/srv/runtime ./' >/etc/apt/sources.list.d/runtime.list"#;
-
-fn run(cluster: &KubeCluster, line: &str) -> FinishedCommand {
-    cluster.0.kopsrun(&Vec::from_iter(line.split(' ')))
-}
 
 fn wait_for_workloads(cluster: &KubeCluster) {
     let available = ["wait", "--for=condition=Available", "--timeout=50s"];

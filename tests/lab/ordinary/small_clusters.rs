@@ -1,5 +1,6 @@
 //! Clusters whose pods have no other node: one of a single node, and one whose only worker is under pressure.
 
+use super::run;
 use crate::machines::TestLab;
 use crate::machines::kubernetes::{KubeCluster, NEW, OLD};
 
@@ -27,10 +28,6 @@ spec: {minAvailable: 1, selector: {matchLabels: {app: web}}}
 
 fn start_cluster(name: &str, hosts: &[&str]) -> KubeCluster {
     KubeCluster::of_lab(TestLab::with(name, &format!("packages-{OLD}"), hosts))
-}
-
-fn run(cluster: &KubeCluster, line: &str) -> crate::machines::FinishedCommand {
-    cluster.0.kopsrun(&Vec::from_iter(line.split(' ')))
 }
 
 fn list_ready_pods(cluster: &KubeCluster) -> String {

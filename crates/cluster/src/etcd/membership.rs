@@ -133,12 +133,12 @@ impl EtcdCluster {
         }
     }
 
-    /// Updates a member with its current peer URLs. The membership doesn't change, but all members
-    /// write that member's whole entry into their databases.
+    /// Gives a member these peer URLs. All members write its whole entry into their databases, also
+    /// if the URLs are the same.
     ///
     /// # Errors
     /// etcd is unreachable, has no quorum, or refuses the request.
-    pub async fn store_again(&self, member: &EtcdMember) -> Result<(), EtcdError> {
+    pub async fn update_member(&self, member: &EtcdMember) -> Result<(), EtcdError> {
         self.call_any_member("update the member", CALL_LIMIT, |mut client| async move {
             client
                 .member_update(member.id, member.peer_urls.clone())

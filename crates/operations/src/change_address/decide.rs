@@ -6,7 +6,7 @@ use kopsrun_facts::etcd::member_host::RestoreHost;
 use kopsrun_facts::etcd::stored_data::listen_addresses;
 use kopsrun_facts::node::{self, rewrite_settings::is_of_other_family};
 use kopsrun_facts::urls::host_and_port;
-use kopsrun_state::{ClusterHost, ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
+use kopsrun_state::{ClusterHost, ClusterState, PlanChecks, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::host_addresses::is_ip;
 use kopsrun_step_engine::wording::list_some;
@@ -121,7 +121,7 @@ fn require_silence(
     };
 
     collect_all(former.iter().map(|address| {
-        if host.require_open_port(address, port).attempt()?.is_err() {
+        if !host.reaches_port(address, port)? {
             return Ok(());
         }
         let why = format!(

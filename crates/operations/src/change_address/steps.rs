@@ -12,9 +12,10 @@ use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::etcd::etcd_service::read_instances;
 use kopsrun_facts::etcd::status;
 use kopsrun_facts::host::resolve_paths;
+use kopsrun_facts::ports;
 use kopsrun_facts::restart_mark::RestartMark;
 use kopsrun_journal::EventSink;
-use kopsrun_step_engine::fan_out::try_join_hosts;
+use kopsrun_step_engine::fan_out::join_hosts;
 use kopsrun_step_engine::host_addresses::is_ip;
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::wording::{count_of, list_some};
@@ -33,6 +34,9 @@ const HOSTS: &str = "/etc/hosts";
 const PAUSE: Duration = Duration::from_secs(1);
 /// A kubelet may wait five minutes before it starts a pod again that has crashed for long.
 const ETCD_LIMIT: Duration = Duration::from_secs(360);
+const API_SERVICE: &str = "/api/v1/namespaces/default/services/kubernetes";
+/// kube-proxy writes its rules at least every 30 seconds.
+const SERVICE_LIMIT: Duration = Duration::from_secs(45);
 
 pub(super) fn plan_steps(change: &Arc<AddressChange>) -> PlanPart {
     let host = &change.host;
@@ -46,7 +50,7 @@ pub(super) fn plan_steps(change: &Arc<AddressChange>) -> PlanPart {
     ];
     let finish = StepDefinition::once("address-done", AddressChange::finish)
         .title("Finish the change")
-        .sentence("name the objects that still have the old address, and wait for kube-proxy");
+        .sentence("name the objects that still have the old address, and wait until the Service kubernetes answers");
 
     let mut part = PlanPart::from_steps(of_etcd.map(|step| step.bind_context(change)));
     if change.is_control_plane {
@@ -100,11 +104,11 @@ impl AddressChange {
         let mut updates = Vec::new();
         if let Some(member) = &instances.member {
             for path in files::list_certificates(machine, &member.settings) {
-                let update = sign_with_names(remote, &path, slice::from_ref(&self.new)).await?;
-                let old = update.before.as_ref();
-                let old = old.and_then(|old| CertificateInfo::read(old.expose()));
+                let files = host_files::files(remote, &[&path]).await?;
+                let old = files.get(&path);
+                let old = old.and_then(|old| CertificateInfo::read(old.bytes.expose()));
                 if !old.is_some_and(|old| old.covers_host(&self.new)) {
-                    updates.push(update);
+                    updates.push(sign_with_names(remote, &path, slice::from_ref(&self.new)).await?);
                 }
             }
         }
@@ -146,7 +150,7 @@ impl AddressChange {
                         peer_urls,
                         ..member
                     };
-                    etcd.store_again(&member).await?;
+                    etcd.update_member(&member).await?;
                 }
             }
             Ok::<_, OperationError>(String::new())
@@ -167,7 +171,22 @@ impl AddressChange {
         let corrections = routes
             .iter()
             .map(|route| Box::pin(self.correct_hosts(route)));
-        try_join_hosts(corrections.collect()).await?;
+        let results = join_hosts(corrections.collect()).await;
+        self.cx.check_cancelled()?;
+        for (route, result) in routes.iter().zip(results) {
+            match result {
+                Ok(()) => {}
+                Err(why) if route.host == self.host => return Err(why),
+                // One broken worker must not keep the others at the old address.
+                Err(why) => self.cx.warn(
+                    Some(route.host.as_str()),
+                    format!(
+                        "{HOSTS} may still have the old address ({}): replace it there with {}",
+                        why.message, self.new
+                    ),
+                ),
+            }
+        }
 
         supervise::start_control_planes(site, slice::from_ref(&self.host), self.cx.wait()).await?;
         Ok(String::new())
@@ -197,9 +216,38 @@ impl AddressChange {
             // Until kube-proxy has restarted, the Service `kubernetes` leads to the old address.
             let kube = self.cx.kube().await?;
             daemon_sets::wait_for_rollouts(kube, supervise::START_LIMIT, self.cx.wait()).await?;
+            self.check_api_service().await?;
         }
         self.cx.site.host(&self.host).await?.remove(MARK).await?;
         Ok(String::new())
+    }
+
+    /// Only warns, because some network add-ons serve a Service's address to pods alone.
+    async fn check_api_service(&self) -> Result<(), OperationError> {
+        let service = self.cx.kube().await?.object(API_SERVICE).await?;
+        let service = service.unwrap_or_default();
+        let Some(address) = service["spec"]["clusterIP"].as_str() else {
+            return Ok(());
+        };
+
+        let remote = self.cx.site.host(&self.host).await?;
+        let probe = async || {
+            let connection = ports::connect_to_server(&remote, address, 443).await;
+            Ok(connection.map_err(|why| why.message))
+        };
+        let on_timeout = |why| {
+            OperationError::new(format!(
+                "the Service kubernetes doesn't answer at {address} ({why}), so pods may not reach the API. Reboot each node where that stays so: kube-proxy then writes its rules anew"
+            ))
+        };
+        let wait = self.cx.wait();
+        let what = "the Service kubernetes";
+        let answer = wait.until(what, PAUSE, SERVICE_LIMIT, probe, on_timeout);
+        if let Err(why) = answer.await {
+            self.cx.check_cancelled()?;
+            self.cx.warn(Some(self.host.as_str()), why.message);
+        }
+        Ok(())
     }
 
     async fn warn_of_former_address(&self) -> Result<(), OperationError> {

@@ -290,8 +290,7 @@ pub(super) fn list_silent_urls(
     let name = &first.name;
     let servers = urls.iter().filter_map(|url| host_and_port(url));
     collect_all(servers.map(|(address, port)| {
-        let connection = state.host(name).require_open_port(&address, port);
-        if connection.attempt()?.is_err() {
+        if !state.host(name).reaches_port(&address, port)? {
             return Ok(());
         }
         let why = format!("an old etcd member may still run: {address} answers on port {port}");

@@ -276,7 +276,7 @@ impl FileReplacement<'_> {
         let mut all = read_machine(self.remote).await?.components;
         all.retain(|state| readers.contains(&state.kind) && state.is_in_use());
         if all.iter().any(|state| !state.is_pod()) {
-            self.remote.command(&["systemctl", "daemon-reload"]).await?;
+            supervise::reload_units(self.cx, &self.remote.name).await?;
         }
         // Don't block: the start of etcd's unit completes only when etcd has a quorum.
         for unit in all.iter().filter_map(|state| state.supervisor.unit()) {

@@ -48,7 +48,7 @@ async fn run(release_step: &ReleaseStep) -> Result<String, OperationError> {
             // 3.5.32 repairs the entry of a promoted learner only when that member starts, and only
             // on the members that have 3.5.32 by then.
             for seen in &view.members {
-                etcd.store_again(&seen.member).await?;
+                etcd.update_member(&seen.member).await?;
             }
         }
 
