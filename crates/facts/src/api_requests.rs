@@ -118,11 +118,11 @@ async fn write_lease(kube: &KubeClient) -> Result<(), KubeError> {
 }
 
 /// Sends a pod through admission, and stores nothing.
-pub async fn admit_pod(kube: &KubeClient) -> Result<(), String> {
+pub async fn admit_pod(kube: &KubeClient) -> Result<(), KubeError> {
     let container = json!({ "name": "probe", "image": "registry.k8s.io/pause" });
     let pod = json!({ "metadata": { "name": PROBE, "namespace": "kube-system" }, "spec": { "containers": [container] } });
-    let pod = serde_json::from_value(pod).map_err(|why| why.to_string())?;
-    kube.admit_pod(&pod).await.map_err(|why| why.to_string())
+    let pod = serde_json::from_value(pod).expect("this text is a pod");
+    kube.admit_pod(&pod).await
 }
 
 /// Checks that the API server reaches the kubelet, as `kubectl logs` and `kubectl exec` need.

@@ -65,6 +65,7 @@ impl ClusterState {
     pub fn webhook_call_failure(&self) -> PlanResult<Option<&str>> {
         self.observe(&["webhook_call_failure"], async |reader| {
             let rejection = api_requests::admit_pod(reader.kube().await?).await.err();
+            let rejection = rejection.map(|why| why.to_string());
             Ok(rejection.filter(|why| why.contains("failed calling webhook")))
         })
         .map(Option::as_deref)

@@ -308,7 +308,10 @@ impl KubernetesChange {
             let line = format!("kubernetesVersion: {}", self.version);
             software.first = !config.is_some_and(|text| text.lines().any(|l| l.trim() == line));
             software.skips_test_job = !kube.nodes().await?.iter().any(takes_test_job)
-                || api_requests::admit_pod(kube).await.is_err();
+                || match api_requests::admit_pod(kube).await {
+                    Err(why) if why.is_rejected_by_policy() => true,
+                    other => other.map(|()| false)?,
+                };
         }
         run_part(provisioner, part, &target.host, software).await
     }

@@ -176,7 +176,8 @@ impl<'a> ComponentWatch<'a> {
         if let Some((credentials, admits)) = &self.clients {
             credentials.try_requests(&kube).await?;
             if *admits {
-                api_requests::admit_pod(&kube).await?;
+                let admission = api_requests::admit_pod(&kube).await;
+                admission.map_err(|why| why.to_string())?;
             }
             if self.was_reachable {
                 api_requests::reach_kubelet(&kube, name).await?;

@@ -17,7 +17,7 @@ pub fn find_only_node(nodes: &[Node]) -> Option<&str> {
     }
 }
 
-fn refuse_stuck_pods(outlook: &DrainOutlook) -> Result<(), OperationError> {
+pub(crate) fn refuse_stuck_pods(outlook: &DrainOutlook) -> Result<(), OperationError> {
     if outlook.stuck_pods.is_empty() {
         return Ok(());
     }

@@ -6,7 +6,9 @@ mod check_scheduling;
 mod explain_timeout;
 
 pub use check_outlook::find_only_node;
-pub(crate) use check_outlook::{describe_only_node, describe_outlook, refuse_endless_drain};
+pub(crate) use check_outlook::{
+    describe_only_node, describe_outlook, refuse_endless_drain, refuse_stuck_pods,
+};
 pub(crate) use check_scheduling::check_successors;
 pub use check_scheduling::prove_scheduler;
 pub use kopsrun_facts::classify_pods::PodLoss;

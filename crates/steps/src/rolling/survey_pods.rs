@@ -59,11 +59,12 @@ fn check_drains_unless_begun(
     if maintenance_cordon::is_rollout_begun(state.nodes()?, state)? {
         return Ok(());
     }
-    let mut checks = PlanChecks::default();
-    if drain::find_only_node(state.nodes()?).is_none() {
-        checks = checks.and(&drain::refuse_endless_drain(&leaving.outlook, settings));
-    }
-    checks
+    let can_end = match drain::find_only_node(state.nodes()?) {
+        Some(_) => drain::refuse_stuck_pods(&leaving.outlook),
+        None => drain::refuse_endless_drain(&leaving.outlook, settings),
+    };
+    PlanChecks::default()
+        .and(&can_end)
         .and(&drain::check_successors(&leaving.samples, settings, state))
         .finish()
 }
