@@ -40,23 +40,32 @@ pub struct UnavailableApi {
     pub reason: Option<String>,
 }
 
+/// Returns all configurations of webhooks, each with its kind.
+async fn list_configurations(
+    kube: &KubeClient,
+) -> Result<Vec<(&'static str, Json)>, OperationError> {
+    let mut found = Vec::new();
+    for (kind, resource) in WEBHOOK_KINDS {
+        let path = format!("{WEBHOOK_API}/{resource}");
+        let configurations = kube.objects(&path).await?.use_to_refuse_or_wait();
+        found.extend(configurations.into_iter().flatten().map(|one| (kind, one)));
+    }
+    Ok(found)
+}
+
 pub async fn list_webhook_services(
     kube: &KubeClient,
 ) -> Result<Vec<WebhookService>, OperationError> {
     let mut found = Vec::new();
-    for (kind, resource) in WEBHOOK_KINDS {
-        let path = format!("{WEBHOOK_API}/{resource}");
-        let configurations = kube.objects(&path).await?.use_for_display();
-        for configuration in configurations.unwrap_or_default() {
-            let webhook = configuration["metadata"]["name"].as_str();
-            for (namespace, name) in list_strict_services(&configuration) {
-                found.push(WebhookService {
-                    kind: kind.to_owned(),
-                    webhook: webhook.unwrap_or_default().to_owned(),
-                    service: format!("{namespace}/{name}"),
-                    has_backend: has_backend(kube, namespace, name).await?,
-                });
-            }
+    for (kind, configuration) in list_configurations(kube).await? {
+        let webhook = configuration["metadata"]["name"].as_str();
+        for (namespace, name) in list_strict_services(&configuration) {
+            found.push(WebhookService {
+                kind: kind.to_owned(),
+                webhook: webhook.unwrap_or_default().to_owned(),
+                service: format!("{namespace}/{name}"),
+                has_backend: has_backend(kube, namespace, name).await?,
+            });
         }
     }
     Ok(found)
@@ -82,9 +91,8 @@ pub fn is_selected(selector: &Json, labels: &Json) -> bool {
     Selector::try_from(selector).is_ok_and(|selector| selector.matches(&labels))
 }
 
-/// Returns true if a pod with these labels can't be created while the webhook has no backend. The
-/// webhook's `matchConditions` are not evaluated.
-pub fn rejects_pod_while_down(webhook: &Json, namespace_labels: &Json, pod_labels: &Json) -> bool {
+/// Returns true if the webhook rejects the new pods that it selects while it has no backend.
+fn rejects_pods_while_down(webhook: &Json) -> bool {
     let covers_pods = |rule: &Json| {
         let has_any = |field: &str, values: &[&str]| {
             items(&rule[field])
@@ -95,23 +103,23 @@ pub fn rejects_pod_while_down(webhook: &Json, namespace_labels: &Json, pod_label
             && has_any("resources", &["pods", "pods/*", "*", "*/*"])
             && rule["scope"] != "Cluster"
     };
-    webhook["failurePolicy"] != "Ignore"
-        && items(&webhook["rules"]).any(covers_pods)
+    webhook["failurePolicy"] != "Ignore" && items(&webhook["rules"]).any(covers_pods)
+}
+
+/// Returns true if a pod with these labels can't be created while the webhook has no backend. The
+/// webhook's `matchConditions` are not evaluated.
+pub fn rejects_pod_while_down(webhook: &Json, namespace_labels: &Json, pod_labels: &Json) -> bool {
+    rejects_pods_while_down(webhook)
         && is_selected(&webhook["namespaceSelector"], namespace_labels)
         && is_selected(&webhook["objectSelector"], pod_labels)
 }
 
 /// Returns the webhooks of all configurations.
 pub async fn list_webhooks(kube: &KubeClient) -> Result<Vec<Json>, OperationError> {
-    let mut webhooks = Vec::new();
-    for resource in WEBHOOK_RESOURCES {
-        let path = format!("{WEBHOOK_API}/{resource}");
-        let configurations = kube.objects(&path).await?.use_to_refuse_or_wait();
-        for configuration in configurations.iter().flatten() {
-            webhooks.extend(items(&configuration["webhooks"]).cloned());
-        }
-    }
-    Ok(webhooks)
+    let configurations = list_configurations(kube).await?;
+    let all = configurations.iter();
+    let webhooks = all.flat_map(|(_, configuration)| items(&configuration["webhooks"]));
+    Ok(webhooks.cloned().collect())
 }
 
 /// Returns the name of a webhook that the pod serves, that no other node serves, and that rejects the
@@ -127,7 +135,8 @@ pub async fn find_own_webhook(
         let name = service["name"].as_str().unwrap_or_default();
         // Conditions may exempt its own pods.
         let has_conditions = items(&webhook["matchConditions"]).next().is_some();
-        if service["namespace"] != namespace || !is_url_safe(name) || has_conditions {
+        let is_near = service["namespace"] == namespace && is_url_safe(name);
+        if !is_near || has_conditions || !rejects_pods_while_down(webhook) {
             continue;
         }
 

@@ -5,6 +5,7 @@ use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
 use kopsrun_cluster::{ReleaseVersion, RemoteHost, quote};
 use kopsrun_safe_types::foreign::HostPath;
 use kopsrun_step_engine::OperationError;
+use kopsrun_step_engine::tagged_playbook::APT_FUNCTIONS;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -19,7 +20,7 @@ cat $kubeadm 2>/dev/null | names kubeadm
 { systemctl cat kubelet; systemctl show kubelet -p EnvironmentFiles --value | sed 's/ (.*//' | grep -vx $kubeadm | xargs -r cat; } 2>/dev/null | names configured
 kubeadm version -o short 2>/dev/null | sed 's/^/kubeadm-version /'
 ! grep -qsE '^(name *= *"|[0-9]+:)?kube(adm|let|ctl)("|-[0-9])' /etc/dnf/plugins/versionlock.list /etc/dnf/versionlock.toml || echo version-lock
-! grep -lsiE '^Pin-Priority: *[0-9]{4}' /etc/apt/preferences /etc/apt/preferences.d/* | xargs -r grep -h '^Package:' | grep -qE 'kube(adm|let|ctl|\*)' || echo apt-pin
+! list_strong_pins | xargs -r grep -h '^Package:' | grep -qE 'kube(adm|let|ctl|\*)' || echo apt-pin
 toml=/etc/containerd/config.toml
 ! grep -qs '^ *\[plugins' $toml || grep -qE '^ *version *= *[2-9]' $toml || echo containerd-format-1
 ! grep -qsE '^ *(systemd_cgroup|disable_cgroup) *= *true|^ *runtime_type *=.*io.containerd.(runc.v1|runtime.v1.linux)|^ *snapshotter *=.*aufs' $toml || echo containerd-removed
@@ -66,7 +67,7 @@ impl KubeletSetup {
             .filter(|path| HostPath::new(path).is_some());
         let settings = quote(&paths.collect::<Vec<_>>().join(" "));
 
-        let script = format!("settings={settings}; {READ_CGROUPS}\n{READ}");
+        let script = format!("{APT_FUNCTIONS}\nsettings={settings}; {READ_CGROUPS}\n{READ}");
         let output = remote.script(&script).await?;
         let has = |finding: &str| output.lines().any(|line| line == finding);
         let list_after = |word: &str| -> BTreeSet<String> {

@@ -6,9 +6,14 @@ list_installs() {
   sed -n 's/^Inst \([^ ]*\) \(\[\([^]]*\)\] \)\{0,1\}(\([^ ]*\) .*/\1 \4 \3/p'
 }
 
-# The packages that `apt-get upgrade` would replace with an older version. Only a pin of 1000 or more does that.
+# The files with a pin of 1000 or more. Only such a pin makes apt replace a package with an older version.
+list_strong_pins() {
+  grep -lsiE '^Pin-Priority: *[0-9]{4}' /etc/apt/preferences /etc/apt/preferences.d/* || true
+}
+
+# The packages that `apt-get upgrade` would replace with an older version.
 list_downgrades() {
-  grep -qsiE '^Pin-Priority: *[0-9]{4}' /etc/apt/preferences /etc/apt/preferences.d/* || return 0
+  [ "$(list_strong_pins)" ] || return 0
   LC_ALL=C apt-get -s upgrade | list_installs | while read -r name new old; do
     dpkg --compare-versions "$new" ge "$old" || echo "$name"
   done
