@@ -72,13 +72,20 @@ fn add_worker(cluster: &mut KubeCluster) {
         accepted + &lab.run(&["known-hosts", "node6"]),
     )
     .expect("written");
+
+    // No DaemonSet writes the lab's network, and it has the node's own subnet.
+    lab.sh("node6", "mv /etc/cni/net.d/lab.conflist /root/");
+    lab.kopsrun(&["add-node", "node6", "--yes"])
+        .says(2, &["node6 lacks /etc/cni/net.d/lab.conflist"]);
+    lab.sh("node6", "mv /root/lab.conflist /etc/cni/net.d/");
+
     lab.succeed(&["add-node", "node6", "--yes"]);
     assert_alike(cluster, "node6", "node5");
     let report = cluster.0.kopsrun(&["doctor"]);
     assert!(!report.text().contains("drift"), "{report}");
 }
 
-/// Gives the nodes what kubespray writes for Calico on etcd, and one file that Calico writes itself.
+/// Gives the nodes what kubespray writes for Calico on etcd, one file that Calico writes itself, and a second network.
 fn install_calicos_files(lab: &TestLab) {
     let authority = lab.sh("node2", "cat /etc/ssl/etcd/ssl/ca.pem");
     for host in lab.names() {
@@ -90,7 +97,8 @@ fn install_calicos_files(lab: &TestLab) {
         let install = format!(
             r#"mkdir -p /etc/calico/certs; cd /etc/calico/certs; echo '{authority}' >ca_cert.crt
             echo '{pair}' | openssl x509 >cert.crt; echo '{pair}' | openssl pkey >key.pem
-            echo '{{"nodename": "{host}"}}' >/etc/cni/net.d/calico.conflist.template; echo {host} >/etc/cni/net.d/calico-kubeconfig"#
+            echo '{{"nodename": "{host}"}}' >/etc/cni/net.d/calico.conflist.template; echo {host} >/etc/cni/net.d/calico-kubeconfig
+            echo '{{"type": "macvlan", "ipam": {{"type": "whereabouts"}}}}' >/etc/cni/net.d/storage.conf"#
         );
         lab.sh(host, &install);
     }
@@ -103,6 +111,7 @@ pub fn worker_gets_a_newer_machine(cluster: &mut KubeCluster) {
     let lab = &cluster.0;
     let settings = lab.sh("node4", "cat /etc/cni/net.d/calico*");
     assert_eq!(settings, r#"{"nodename": "node4"}"#);
+    lab.sh("node4", "grep whereabouts /etc/cni/net.d/storage.conf");
     let ask_etcd = format!(
         "cd /etc/calico/certs; openssl x509 -in cert.crt -noout -subject; printf 'GET /version HTTP/1.0\\r\\n\\r\\n' |
         openssl s_client -quiet -verify_return_error -CAfile ca_cert.crt -cert cert.crt -key key.pem {}:2379 2>&1; true",
@@ -114,7 +123,10 @@ pub fn worker_gets_a_newer_machine(cluster: &mut KubeCluster) {
         "{answer}"
     );
     for host in lab.names() {
-        lab.sh(host, "rm -r /etc/calico /etc/cni/net.d/calico*");
+        lab.sh(
+            host,
+            "rm -r /etc/calico /etc/cni/net.d/calico* /etc/cni/net.d/storage.conf",
+        );
     }
 }
 

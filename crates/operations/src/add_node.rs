@@ -295,6 +295,7 @@ impl AddOptions {
                 version: None,
                 patience: self.ready_timeout,
                 is_unconfirmed,
+                has_hook: self.hooks.before.is_some(),
             };
             joining = Some(join::decide(cx, request, state)?);
         }

@@ -30,14 +30,15 @@ impl ClusterState {
             let site = &reader.site;
             let node = node::require_node(site, reader.state.nodes()?, &name)?;
             let check = ProgramCheck::Checksum;
-            Box::pin(TemplateNode::read(
-                site,
-                &name,
-                node,
-                is_control_plane,
-                check,
-            ))
-            .await
+            let read = TemplateNode::read(site, &name, node, is_control_plane, check);
+            let mut template = Box::pin(read).await?;
+            if let Ok(template) = &mut template {
+                let (remote, kube) = (site.host(&name).await?, reader.kube().await?);
+                template
+                    .read_add_on_needs(&remote, kube, node::name(node))
+                    .await?;
+            }
+            Ok(template)
         })?;
 
         let template = template.as_ref();

@@ -61,6 +61,8 @@ impl<'a> From<&'a TemplateNode> for NodeSoftware<'a> {
             etcd_pod,
             swaps,
             kubeconfig_path,
+            pod_network: _,
+            needed_paths: _,
         } = peer;
 
         Self {

@@ -1,6 +1,7 @@
 //! Reads the software and configuration of nodes and compares them, for a join, `node diff` and
 //! `doctor`.
 
+mod add_on_needs;
 pub mod compare_files;
 pub mod compare_nodes;
 pub mod container_runtime;

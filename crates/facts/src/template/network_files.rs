@@ -1,10 +1,11 @@
 //! The files that an installer gives each node for the network add-on. A node without them joins,
 //! but its pods get no network.
 //!
-//! They are known by name, because the add-on writes into the same directories: its tokens, and the
-//! node's own name and leases. None of that may reach another node.
+//! They are known by their names and contents, because the add-on writes into the same directories:
+//! its tokens, and the node's own name and leases. None of that may reach another node.
 
 use super::node_files::SiblingCertificate;
+use super::template_node::remove_credentials;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
@@ -15,13 +16,18 @@ use std::collections::BTreeMap;
 
 /// The directory of the rules that keep NetworkManager away from the add-on's interfaces.
 pub const NETWORK_MANAGER: &str = "/etc/NetworkManager/conf.d";
+/// The directory in which container runtimes look for the settings of the pods' network.
+pub(super) const CNI_SETTINGS: &str = "/etc/cni/net.d";
+/// The plugins of the CNI project that give a pod its interface. An add-on's own settings name its own plugin.
+const PLAIN_PLUGINS: [&str; 6] = ["bridge", "host-device", "ipvlan", "macvlan", "ptp", "vlan"];
+/// The plugins whose settings have addresses that belong to one node.
+const LOCAL_ADDRESS_PLUGINS: [&str; 2] = ["host-local", "static"];
 /// kube-router adds the node's subnet to this file.
 const KUBE_ROUTER: &str = "/etc/cni/net.d/10-kuberouter.conflist";
 /// The settings that kubespray writes, in its roles `network_plugin` and `kubernetes/preinstall`.
-const SETTINGS: [&str; 7] = [
+const SETTINGS: [&str; 6] = [
     "/etc/cni/net.d/000-cilium-portmap.conflist",
     "/etc/cni/net.d/10-weave.conflist",
-    "/etc/cni/net.d/calico.conflist.template",
     KUBE_ROUTER,
     "/var/lib/kube-router/kubeconfig",
     constcat::concat!(NETWORK_MANAGER, "/calico.conf"),
@@ -37,16 +43,50 @@ const KEY: &str = "key.pem";
 /// Returns true for the files of [`read_network_files`]. An installer leaves them behind when it no
 /// longer needs them, so only the older nodes of a cluster may have one.
 pub fn is_network_file(path: &str) -> bool {
+    is_known_by_name(path) || find_cni_extension(path).is_some()
+}
+
+fn is_known_by_name(path: &str) -> bool {
     SETTINGS.contains(&path)
         || path.rsplit_once('/').is_some_and(|(directory, name)| {
             ETCD_CLIENTS.contains(&directory) && [AUTHORITY, CERTIFICATE].contains(&name)
         })
 }
 
-/// Returns those that the node has, as the installer wrote them.
+/// Returns the extension of a file that lies directly in [`CNI_SETTINGS`].
+fn find_cni_extension(path: &str) -> Option<&str> {
+    let (directory, name) = path.rsplit_once('/')?;
+    (directory == CNI_SETTINGS).then_some(name.rsplit_once('.')?.1)
+}
+
+/// Returns true for a file that a container runtime reads as a network.
+fn is_network(path: &str) -> bool {
+    matches!(find_cni_extension(path), Some("conf" | "conflist" | "json"))
+}
+
+/// Returns true for a file that an installer has written, and that suits every node.
+fn is_shared(path: &str, content: &[u8]) -> bool {
+    if !is_network(path) {
+        return matches!(find_cni_extension(path), Some("template" | "tmpl" | "tpl"));
+    }
+    let network: Value = serde_json::from_slice(content).unwrap_or_default();
+    let first = network.pointer("/plugins/0").unwrap_or(&network);
+    let is_one_of =
+        |plugin: &Value, names: &[&str]| names.iter().any(|name| plugin["type"] == *name);
+    is_one_of(first, &PLAIN_PLUGINS) && !is_one_of(&first["ipam"], &LOCAL_ADDRESS_PLUGINS)
+}
+
+/// What a node has for its network add-on.
+pub(super) struct NetworkFiles {
+    /// Those that a new node gets, as the installer wrote them.
+    pub(super) files: BTreeMap<String, HostFile>,
+    /// The path of the network that its pods use: the first by name.
+    pub(super) pod_network: Option<String>,
+}
+
 pub(super) async fn read_network_files(
     remote: &RemoteHost,
-) -> Result<BTreeMap<String, HostFile>, OperationError> {
+) -> Result<NetworkFiles, OperationError> {
     let certificates: Vec<String> = ETCD_CLIENTS
         .iter()
         .flat_map(|directory| [AUTHORITY, CERTIFICATE].map(|name| format!("{directory}/{name}")))
@@ -55,10 +95,19 @@ pub(super) async fn read_network_files(
         .iter()
         .map(String::as_str)
         .chain(SETTINGS)
+        .filter(|path| !path.starts_with(CNI_SETTINGS))
+        .chain([CNI_SETTINGS])
         .collect();
 
     let mut files = host_files::files(remote, &paths).await?;
-    files.retain(|path, _| is_network_file(path));
+    let pod_network = files.keys().find(|path| is_network(path)).cloned();
+    let mut others: BTreeMap<_, _> = files
+        .extract_if(.., |path, _| !is_known_by_name(path))
+        .collect();
+    others.retain(|path, file| is_shared(path, file.bytes.expose()));
+    remove_credentials(&mut others);
+    files.extend(others);
+
     if let Some(file) = files.get_mut(KUBE_ROUTER) {
         let text = remove_subnets(file.bytes.expose()).map_err(|why| {
             OperationError::new(format!(
@@ -68,7 +117,7 @@ pub(super) async fn read_network_files(
         })?;
         file.bytes = Secret::new(text);
     }
-    Ok(files)
+    Ok(NetworkFiles { files, pod_network })
 }
 
 fn remove_subnets(list: &[u8]) -> serde_json::Result<Vec<u8>> {
@@ -126,6 +175,27 @@ mod tests {
     use crate::node::rewrite_settings::{HostSubstitution, NodeNames};
     use crate::template::machine_identity::rewrite_file;
     use serde_json::json;
+
+    #[test]
+    fn only_an_installers_settings_without_a_subnet_are_shared() {
+        let is_copied = |name: &str, plugin: &str, addresses: &str| {
+            let list = json!({ "plugins": [{ "type": plugin, "ipam": { "type": addresses } }] });
+            is_shared(
+                &format!("{CNI_SETTINGS}/{name}"),
+                list.to_string().as_bytes(),
+            )
+        };
+
+        assert!(is_copied("10-pods.conflist", "macvlan", "whereabouts"));
+        assert!(is_copied(
+            "calico.conflist.template",
+            "calico",
+            "calico-ipam"
+        ));
+        assert!(!is_copied("10-calico.conflist", "calico", "calico-ipam"));
+        assert!(!is_copied("10-pods.conflist", "macvlan", "host-local"));
+        assert!(!is_copied("whereabouts.d/whereabouts.conf", "bridge", ""));
+    }
 
     #[test]
     fn kube_routers_list_loses_the_nodes_subnet() {

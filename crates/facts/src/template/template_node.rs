@@ -100,6 +100,12 @@ pub struct TemplateNode {
     /// True if the kubelet runs with swap enabled.
     pub swaps: bool,
     pub kubeconfig_path: String,
+    /// The path of the settings of its pods' network.
+    #[serde(skip)]
+    pub pod_network: Option<String>,
+    /// The paths that the pods' network needs and that can't be copied, each with what uses it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub needed_paths: BTreeMap<String, String>,
 }
 
 /// The reason why the setup of a node can't be described as a [`TemplateNode`].
@@ -202,7 +208,7 @@ impl TemplateNode {
         let system = NodeSystem::read(&remote, &query).await?;
 
         let kubeconfig_path = machine.kubelet_kubeconfig();
-        let (mut files, network_files) = tokio::try_join!(
+        let (mut files, network) = tokio::try_join!(
             read_template_files(&remote, &machine, &system, is_control_plane),
             read_network_files(&remote)
         )?;
@@ -222,7 +228,7 @@ impl TemplateNode {
         let is_etcd = |path: &String| path.ends_with("/manifests/etcd.yaml");
         let etcd_pod = files.keys().any(is_etcd);
         files.retain(|path, _| !belongs_to_machine(path) && !is_etcd(path) && !is_leftover(path));
-        files.extend(network_files);
+        files.extend(network.files);
         let units = of_runtime
             .iter()
             .filter_map(|one| one.supervisor.unit())
@@ -250,6 +256,8 @@ impl TemplateNode {
             has_dockershim: uses_dockershim(node, |flag| has_kubelet_flag(&machine, flag)),
             swaps: machine.kernel().has_swap,
             kubeconfig_path,
+            pod_network: network.pod_network,
+            needed_paths: BTreeMap::new(),
             files,
             identity: read_node_names(node),
             host: remote.name,
@@ -375,7 +383,7 @@ fn remove_unused(
 
 /// Removes the files with a private key or a token, whatever they are called, and returns their paths. kube-proxy's key stays: every
 /// node has that identity.
-fn remove_credentials(files: &mut BTreeMap<String, HostFile>) -> Vec<String> {
+pub(super) fn remove_credentials(files: &mut BTreeMap<String, HostFile>) -> Vec<String> {
     let list_blocks = |file: &HostFile| -> Vec<PemBlock> {
         let sections = parse_sections(file.bytes.expose());
         sections

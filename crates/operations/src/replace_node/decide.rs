@@ -262,6 +262,7 @@ impl NodeExchange<'_> {
                 .choose_version(&self.cx.site, self.before, self.state)?,
             patience: self.options.ready_timeout,
             is_unconfirmed: self.machine.is_unconfirmed,
+            has_hook: self.options.hooks.before.is_some(),
         };
         join::decide(self.cx, request, self.state)
     }

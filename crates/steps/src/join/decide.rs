@@ -41,7 +41,10 @@ pub fn decide(
         version,
         checkout,
     } = choose_source(site, request, is_control_plane, state)?;
-    let template = adapt_endpoint(cx, request, chosen.template, state)?;
+    let mut template = adapt_endpoint(cx, request, chosen.template, state)?;
+    if request.has_hook {
+        template.needed_paths.clear();
+    }
     let provisioner = match checkout {
         Some(checkout) => NodeProvisioner::Kubespray(checkout),
         None => choose_provisioner(site, &hosts[0], &template, state)?,

@@ -131,7 +131,7 @@ impl JoinContext {
         Err(OperationError::new(why).hint(file.hint).into())
     }
 
-    /// Returns the files that the planned settings refer to: the kubelet's `resolvConf` below
+    /// Returns the files that the network add-on needs, the kubelet's `resolvConf` below
     /// `/run`, and the programs and files in the replaced node's settings that the plan lacks.
     fn list_required_files(&self, plan: &MachinePlan, saved: &SavedSettings) -> Vec<RequiredFile> {
         let template = &self.peer.system;
@@ -144,7 +144,16 @@ impl JoinContext {
                 || plan.files.iter().any(|file| file.path() == *named)
         };
 
-        let mut requirements = Vec::new();
+        let peer = &self.peer.host;
+        let needed = self.peer.needed_paths.iter().map(|(path, user)| RequiredFile {
+            path: path.clone(),
+            what: format!("{path}, which {user} needs for the pods' network"),
+            hint: format!(
+                "that of {peer} may have its own addresses or keys, so it isn't copied: write the new node's there, then run this command again"
+            ),
+        });
+
+        let mut requirements: Vec<_> = needed.collect();
         for file in &plan.files {
             let NodeFile::File { path, content, .. } = file else {
                 continue;

@@ -69,6 +69,8 @@ pub struct JoinRequest<'a> {
     /// True if the host key is unconfirmed. The machine is then not inspected, and the steps can
     /// only be shown as a plan.
     pub is_unconfirmed: bool,
+    /// True if the operator's tasks run before the join, and may write files on the machine.
+    pub has_hook: bool,
 }
 
 /// The findings about hosts that can become nodes.
