@@ -237,7 +237,7 @@ impl AddressChange {
         };
         let on_timeout = |why| {
             OperationError::new(format!(
-                "the Service kubernetes doesn't answer at {address} ({why}), so pods may not reach the API. Reboot each node where that stays so: kube-proxy then writes its rules anew"
+                "the Service kubernetes doesn't answer at {address} ({why}), so pods may not reach the API. Reboot each node where that stays so: kube-proxy then writes all its rules again"
             ))
         };
         let wait = self.cx.wait();
