@@ -76,7 +76,7 @@ fn add_worker(cluster: &mut KubeCluster) {
     // No DaemonSet writes the lab's network, and it has the node's own subnet.
     lab.sh("node6", "mv /etc/cni/net.d/lab.conflist /root/");
     lab.kopsrun(&["add-node", "node6", "--yes"])
-        .says(2, &["node6 lacks /etc/cni/net.d/lab.conflist"]);
+        .says(5, &["node6 lacks /etc/cni/net.d/lab.conflist"]);
     lab.sh("node6", "mv /root/lab.conflist /etc/cni/net.d/");
 
     lab.succeed(&["add-node", "node6", "--yes"]);
