@@ -14,3 +14,4 @@ pub mod package_sources;
 pub mod saved_files;
 pub(crate) mod settings_summary;
 pub mod template_node;
+mod withheld_files;

@@ -5,7 +5,7 @@
 //! its tokens, and the node's own name and leases. None of that may reach another node.
 
 use super::node_files::SiblingCertificate;
-use super::template_node::remove_credentials;
+use super::withheld_files::remove_credentials;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
