@@ -65,6 +65,25 @@ fn a_fetched_file_doesnt_say_how_a_host_is_reached() {
     }
 }
 
+#[test]
+fn a_fetched_file_hides_no_setting_of_its_neighbours() {
+    let inventory = "all: {hosts: {a: {way: local, ansible_connection: '{{ way }}'}}}";
+    let fetch = "fetch: {src: '{{ playbook_dir }}/there.yml', dest: more/b.yml, flat: true}";
+    let case = tasks(&format!(
+        "    - {fetch}\n    - include_vars: {{dir: more}}\n    - ping:\n"
+    ))
+    .add("inventory.yml", inventory)
+    .add("more/a.yml", "way: mine")
+    .add("there.yml", "way: theirs");
+
+    let shown = case.play().text;
+
+    assert!(
+        shown.contains("mine") && !shown.contains("theirs"),
+        "{shown}"
+    );
+}
+
 /// Proves docs/security.md: "A host cannot change how hosts are reached, or as which user".
 #[test]
 fn a_host_chooses_no_variables_that_say_how_it_is_reached() {
@@ -93,6 +112,8 @@ fn a_host_chooses_no_variables_that_say_how_it_is_reached() {
         }
         said("Debian", play).says(0, &[]);
     }
+    let named = "tasks: [{include_vars: {file: '{{ said.stdout }}.yml', name: way}}]";
+    said("Debian", named).says(2, &["its `way` says how hosts are reached"]);
     let by_lookup =
         r#"tasks: [{include_vars: "{{ lookup('pipe', 'echo group_vars') }}/direct.yml"}]"#;
     said("nothing", by_lookup).says(0, &[]);

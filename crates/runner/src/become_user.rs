@@ -6,6 +6,23 @@ use host::BecomeUser;
 use kopsrun_language::playbook::InheritedKeyword;
 use kopsrun_language::value::Value;
 
+/// The variables that say whether and how a user is changed.
+pub(super) const BECOME_VARIABLES: &[&str] = &[
+    "ansible_become",
+    "ansible_become_user",
+    "ansible_become_method",
+    "ansible_become_password",
+    "ansible_become_pass",
+    "ansible_become_exe",
+    "ansible_become_flags",
+    "ansible_sudo_pass",
+    "ansible_sudo_exe",
+    "ansible_sudo_flags",
+    "ansible_su_pass",
+    "ansible_su_exe",
+    "ansible_su_flags",
+];
+
 impl BecomeSettings {
     /// Whether this value of `ansible_become` turns it on.
     pub fn is_enabled_by(value: &Value) -> bool {

@@ -1,24 +1,15 @@
 //! What a host had a part in isn't taken for the name of a setting, and leads to no file that runs on the controller.
 
+use super::become_user::BECOME_VARIABLES;
 use super::keywords::as_text;
 use super::module_call::{ModuleCall, REACH};
-use super::written_names::{follow_names, list_identifiers, list_inputs};
-use kopsrun_language::inventory::InventoryVars;
+use super::written_names::{GROUP_LISTS, follow_names, list_identifiers, list_inputs};
 use kopsrun_language::source_location::Diagnostic;
 use kopsrun_language::template::Templar;
 use kopsrun_language::value::Value;
 use kopsrun_safe_types::foreign::is_fetched;
 use std::collections::HashSet;
 use std::path::Path;
-
-/// The variables beside [`REACH`] that say where a task runs, and as whom.
-const MORE_CONNECTION_VARIABLES: [&str; 5] = [
-    "ansible_connection",
-    "ansible_become",
-    "ansible_become_user",
-    "ansible_become_password",
-    "ansible_become_pass",
-];
 
 impl ModuleCall<'_> {
     /// Names that came from a host can't be those of settings: `add_host` and `set_fact` would make them some.
@@ -105,12 +96,12 @@ impl ModuleCall<'_> {
         .hint("Write the directory into the playbook, or put the file below it."))
     }
 
-    /// Applies [`refuse_chosen_settings`] to the variables of a file that the argument `arg` leads to.
+    /// Applies [`refuse_chosen_settings`] to a file that the argument `arg` leads to.
     pub(super) fn check_vars_file(
         &self,
         arg: &str,
         file: &Path,
-        vars: &InventoryVars,
+        set: &[&String],
     ) -> Result<(), Diagnostic> {
         if !self.is_foreign(arg) {
             return Ok(());
@@ -118,7 +109,7 @@ impl ModuleCall<'_> {
         // The loop's terms are among the inputs, and say more than its item.
         let mut names = list_inputs(&self.attempt.task);
         names.retain(|name| !self.locals.contains_key(name));
-        refuse_chosen_settings(names, file, vars, self.templar)
+        refuse_chosen_settings(names, file, set, self.templar)
             .map_err(|fault| fault.at(self.place(arg)))
     }
 
@@ -200,29 +191,40 @@ impl ModuleCall<'_> {
 
 /// Returns the variables that say how a host is reached, and the names that their values mention.
 fn list_connection_inputs(templar: &Templar) -> HashSet<String> {
-    let own = REACH.iter().chain(&MORE_CONNECTION_VARIABLES);
-    follow_names(own.map(|name| (*name).to_owned()).collect(), templar)
+    let own = REACH
+        .iter()
+        .chain(BECOME_VARIABLES)
+        .chain(&["ansible_connection"]);
+    let own = own.map(|name| (*name).to_owned()).collect();
+    follow_names(own, templar, |_| Vec::new())
 }
 
 /// A host may choose among files, as in `{{ ansible_os_family }}.yml`, but not one that says how it
-/// is reached, such as `group_vars/local.yml`. `names` are those in the text that leads to `file`.
+/// is reached, such as `group_vars/local.yml`. `names` are those in the text that leads to `file`,
+/// and `set` has the variables that it sets.
 pub(super) fn refuse_chosen_settings(
     names: Vec<String>,
     file: &Path,
-    vars: &InventoryVars,
+    set: &[&String],
     templar: &Templar,
 ) -> Result<(), Diagnostic> {
     // `vars` is mostly a part of the path.
     let is_data = |name: &String| {
         let value = templar.raw_variable(name);
-        name != "vars" && value.is_some_and(|value| value.holds_untrusted())
+        name != "vars"
+            && !GROUP_LISTS.contains(&name.as_str())
+            && value.is_some_and(|value| value.holds_untrusted())
     };
-    if is_fetched(file) || !follow_names(names, templar).iter().any(is_data) {
+    if is_fetched(file)
+        || !follow_names(names, templar, |_| Vec::new())
+            .iter()
+            .any(is_data)
+    {
         return Ok(());
     }
 
     let inputs = list_connection_inputs(templar);
-    let Some(name) = vars.keys().find(|name| inputs.contains(*name)) else {
+    let Some(name) = set.iter().find(|name| inputs.contains(**name)) else {
         return Ok(());
     };
     Err(Diagnostic::new(format!(

@@ -6,7 +6,7 @@
 use super::batch::{PlayBatch, TaskSection};
 use super::run_state::lock;
 use super::task_result::TaskEffect;
-use super::written_names::{GROUP_LISTS, add_names, list_inputs};
+use super::written_names::{add_names, follow_names, list_inputs};
 use kopsrun_language::playbook::{Play, Task};
 use kopsrun_language::template::Templar;
 use std::collections::{HashMap, HashSet};
@@ -42,23 +42,13 @@ impl ResultOrigins {
         let mut pending = list_inputs(task);
         add_names(&play.hosts.value, &mut pending);
 
-        let mut visited = HashSet::new();
-        while let Some(name) = pending.pop() {
-            if self.results.contains(&name) {
-                return true;
-            }
-            if GROUP_LISTS.contains(&name.as_str()) || !visited.insert(name.clone()) {
-                continue;
-            }
-
-            if let Some(setters) = self.setters.get(&name) {
-                pending.extend(setters.values().flat_map(|setter| list_inputs(setter)));
-            }
-            if let Some(definition) = templar.raw_variable(&name) {
-                add_names(&definition, &mut pending);
-            }
-        }
-        false
+        let list_setter_inputs = |name: &str| {
+            let setters = self.setters.get(name).into_iter();
+            let tasks = setters.flat_map(|setters| setters.values());
+            tasks.flat_map(|setter| list_inputs(setter)).collect()
+        };
+        let names = follow_names(pending, templar, list_setter_inputs);
+        names.iter().any(|name| self.results.contains(name))
     }
 }
 

@@ -171,7 +171,8 @@ impl PlayBatch {
                 if value.holds_untrusted() {
                     let mut names = Vec::new();
                     add_names(&entry.value, &mut names);
-                    refuse_chosen_settings(names, &path, &vars, &templar)?;
+                    let set: Vec<&String> = vars.keys().collect();
+                    refuse_chosen_settings(names, &path, &set, &templar)?;
                 }
                 Ok(vars)
             };

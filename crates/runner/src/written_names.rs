@@ -61,15 +61,20 @@ pub(super) fn add_names(value: &Value, names: &mut Vec<String>) {
     });
 }
 
-/// Returns these names, those in their definitions, and so on.
-pub(super) fn follow_names(mut pending: Vec<String>, templar: &Templar) -> HashSet<String> {
+/// Returns these names, those in their definitions, and so on. `list_more` returns further names
+/// that a variable depends on.
+pub(super) fn follow_names(
+    mut pending: Vec<String>,
+    templar: &Templar,
+    list_more: impl Fn(&str) -> Vec<String>,
+) -> HashSet<String> {
     let mut visited = HashSet::new();
     while let Some(name) = pending.pop() {
-        if !GROUP_LISTS.contains(&name.as_str())
-            && visited.insert(name.clone())
-            && let Some(definition) = templar.raw_variable(&name)
-        {
-            add_names(&definition, &mut pending);
+        if visited.insert(name.clone()) && !GROUP_LISTS.contains(&name.as_str()) {
+            pending.extend(list_more(&name));
+            if let Some(definition) = templar.raw_variable(&name) {
+                add_names(&definition, &mut pending);
+            }
         }
     }
     visited

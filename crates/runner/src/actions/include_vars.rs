@@ -42,17 +42,58 @@ fn read(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
         }
     };
     let arg = call.text("dir").map_or("file", |_| "dir");
-    let mut vars: IndexMap<String, Value> = IndexMap::new();
+    let own_files: Vec<PathBuf> = files
+        .iter()
+        .filter(|file| !is_fetched(file))
+        .cloned()
+        .collect();
+    let vars = combine_files(call, arg, &files)?;
+    let mut done = TaskResult::changed(false).with_own_facts(&vars);
+    let is_data = own_files.len() < files.len();
+    // A fetched file must not hide the operator's own settings in the same directory.
+    if is_data && !own_files.is_empty() {
+        done = done.effect(TaskEffect::Included {
+            vars: combine_files(call, arg, &own_files)?,
+            is_data: false,
+        });
+    }
+
+    let names: Vec<String> = files
+        .iter()
+        .map(|file| std::path::absolute(file).unwrap_or_else(|_| file.clone()))
+        .map(|file| file.display().to_string())
+        .collect();
+    done = done
+        .with("ansible_included_var_files", names)
+        .effect(TaskEffect::Included { vars, is_data });
+    // As in Ansible: `-v` and the run record would show the secrets.
     for file in &files {
+        done.no_log |= super::copy::is_vault(call, file)?;
+    }
+    Ok(done)
+}
+
+/// Returns the variables that the task sets from these files, which the argument `arg` leads to.
+fn combine_files(
+    call: &ModuleCall<'_>,
+    arg: &str,
+    files: &[PathBuf],
+) -> Result<IndexMap<String, Value>, TaskProblem> {
+    let wrapper = call.text("name");
+    let mut vars: IndexMap<String, Value> = IndexMap::new();
+    for file in files {
         let found = call.attempt.batch.run.loader.vars_file(file)?;
-        if call.text("name").is_none() {
-            call.check_vars_file(arg, file, &found)?;
-        }
+        let set: Vec<&String> = match &wrapper {
+            Some(name) => vec![name],
+            None => found.keys().collect(),
+        };
+        call.check_vars_file(arg, file, &set)?;
         for (name, var) in found.iter() {
             vars.insert(name.clone(), var.value.clone());
         }
     }
-    if let Some(name) = call.text("name") {
+
+    if let Some(name) = wrapper {
         let all = vars
             .into_iter()
             .map(|(name, value)| (Key(Value::name(&name)), value));
@@ -65,23 +106,7 @@ fn read(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
             }
         }
     }
-    let names: Vec<String> = files
-        .iter()
-        .map(|file| std::path::absolute(file).unwrap_or_else(|_| file.clone()))
-        .map(|file| file.display().to_string())
-        .collect();
-    let mut done = TaskResult::changed(false)
-        .with_own_facts(&vars)
-        .with("ansible_included_var_files", names)
-        .effect(TaskEffect::Included {
-            is_data: files.iter().any(|file| is_fetched(file)),
-            vars,
-        });
-    // As in Ansible: `-v` and the run record would show the secrets.
-    for file in &files {
-        done.no_log |= super::copy::is_vault(call, file)?;
-    }
-    Ok(done)
+    Ok(vars)
 }
 
 /// The files of a directory, sorted by name at each level.
