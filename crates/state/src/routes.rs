@@ -2,6 +2,7 @@
 
 use super::{ClusterHost, ClusterState, PlanResult};
 use kopsrun_cluster::ReleaseVersion;
+use kopsrun_facts::api_route::fixed_addresses::{FixedAddresses, read_fixed_addresses};
 use kopsrun_facts::api_route::virtual_ip::{self, KeepalivedConfig};
 use kopsrun_facts::api_route::{self, NodeRoute, endpoint_change};
 use kopsrun_facts::control_plane;
@@ -43,6 +44,13 @@ impl ClusterState {
             api_route::cluster_endpoint(reader.kube().await?).await
         })
         .map(Option::as_deref)
+    }
+
+    /// Returns the addresses of the API server that add-ons have in their own settings.
+    pub fn fixed_api_addresses(&self) -> PlanResult<&FixedAddresses> {
+        self.observe(&["fixed_api_addresses"], async |reader| {
+            read_fixed_addresses(reader.kube().await?).await
+        })
     }
 
     /// Returns the control-plane host whose API server all kube-proxy pods use, or `None` if they

@@ -3,6 +3,7 @@
 
 pub mod declared_endpoint;
 pub mod endpoint_change;
+pub mod fixed_addresses;
 pub mod former_address;
 pub mod virtual_ip;
 

@@ -6,6 +6,7 @@ use super::move_endpoint::EndpointMove;
 use super::{RouteFindings, virtual_address};
 use kopsrun_cluster::kube;
 use kopsrun_facts::api_route::endpoint_change::{EndpointChange, LeavingControlPlane};
+use kopsrun_facts::api_route::fixed_addresses::API_HOST_VARIABLE;
 use kopsrun_facts::api_route::{AddressHolder, NodeRoute};
 use kopsrun_facts::urls::host_and_port;
 use kopsrun_facts::{control_plane, node};
@@ -51,7 +52,14 @@ pub fn decide(
 
     let leaving = state.host(leaving_node.host);
     let change = choose_endpoint(site, leaving_node, state)?;
-    if let Some(why) = find_cut_off_node(site, leaving_node, &routes, change.is_some(), state)? {
+    let node = find_cut_off_node(site, leaving_node, &routes, change.is_some(), state);
+    let add_on = find_cut_off_add_on(site, leaving_node, state);
+    PlanChecks::default().and(&node).and(&add_on).finish()?;
+    // A new node never becomes Ready while its add-on asks a dead address.
+    if let (Some(why), Some(_)) = (add_on.clone()?, coming) {
+        return Err(why.into());
+    }
+    for why in node?.into_iter().chain(add_on?) {
         // If its API server is already down, the clients have nothing left to lose.
         if may_serve_clients(leaving)? {
             return Err(why.into());
@@ -105,7 +113,8 @@ pub fn check_movable_clients(
     // The route of the leaving node counts too, because its successor gets a copy.
     let (routes, _) = list_routes(site, None, state)?;
     let leaving_node = LeavingControlPlane::with_all_addresses(leaving);
-    let Some(why) = find_cut_off_node(site, leaving_node, &routes, true, state)? else {
+    let node = find_cut_off_node(site, leaving_node, &routes, true, state)?;
+    let Some(why) = node.or(find_cut_off_add_on(site, leaving_node, state)?) else {
         return Ok(());
     };
     let purpose = "if that needs the new control-plane node, add it first";
@@ -214,6 +223,29 @@ fn foreign_balancers(
         balancers.push(format!("the local load balancer on {}", hosts.join(", ")));
     }
     balancers
+}
+
+/// Returns a refusal if an add-on knows only the API server that leaves. kopsrun can't change that
+/// for good, because Helm or an operator would put it back.
+fn find_cut_off_add_on(
+    site: &ClusterSite,
+    leaving_node: LeavingControlPlane<'_>,
+    state: &ClusterState,
+) -> PlanResult<Option<OperationError>> {
+    let old = leaving_node.names(site);
+    let mut fixed = state.fixed_api_addresses()?.iter();
+    let found = fixed.find_map(|(object, own)| Some((object, own.intersection(&old).next()?)));
+
+    Ok(found.map(|(object, address)| {
+        OperationError::new(format!(
+            "an add-on reaches the API server only at {address}, which is {}",
+            leaving_node.host
+        ))
+        .hint(format!(
+            "set {API_HOST_VARIABLE} to another API server, and restart its pods: kubectl edit {object}"
+        ))
+        .hint("change its source too: Cilium's k8sServiceHost, or Calico's ConfigMap kubernetes-services-endpoint")
+    }))
 }
 
 /// Returns a refusal if a node would, or might, be left without an API server.

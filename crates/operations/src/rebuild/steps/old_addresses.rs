@@ -1,15 +1,13 @@
 //! Warns of objects that still name an address of the old control plane, without changing them.
 //! Add-ons that work without kube-proxy have the API endpoint in their own settings.
 
-use super::{RebuildContext, text};
-use crate::rebuild::configuration::names_any;
+use super::RebuildContext;
 use kopsrun_cluster::kube::KubeClient;
+use kopsrun_facts::address_mentions::{AddressMention, find_mentions};
 use kopsrun_facts::node;
-use kopsrun_facts::settings::items;
 use kopsrun_facts::urls;
 use kopsrun_journal::EventSink;
 use kopsrun_step_engine::OperationError;
-use serde_json::json;
 
 pub(super) async fn warn_of_old_addresses(
     rebuild_context: &RebuildContext,
@@ -31,20 +29,11 @@ pub(super) async fn warn_of_old_addresses(
         return Ok(());
     }
 
-    for (kind, path, part) in [
-        ("ConfigMap", "/api/v1/configmaps", "data"),
-        ("DaemonSet", "/apis/apps/v1/daemonsets", "spec"),
-        ("Deployment", "/apis/apps/v1/deployments", "spec"),
-    ] {
-        let objects = json!(kube.objects(path).await?.use_for_display());
-        for object in items(&objects)
-            .filter(|object| names_any(&object[part].to_string().replace("\\n", " "), &gone))
-        {
-            let [namespace, name] = ["namespace", "name"].map(|key| text(&object["metadata"][key]));
-            // kubeadm rewrites these two ConfigMaps itself.
-            if !["kubeadm-config", "cluster-info"].contains(&name) {
-                rebuild_context.cx.warn(None, format!("the {kind} {namespace}/{name} names an address of the old control plane: change it yourself"));
-            }
+    let gone: Vec<String> = gone.into_iter().collect();
+    for AddressMention { kind, name } in find_mentions(kube, &gone).await? {
+        // kubeadm rewrites these two ConfigMaps itself.
+        if !["kube-system/kubeadm-config", "kube-public/cluster-info"].contains(&name.as_str()) {
+            rebuild_context.cx.warn(None, format!("the {kind} {name} names an address of the old control plane: change it yourself"));
         }
     }
     Ok(())
