@@ -92,7 +92,7 @@ pub fn is_selected(selector: &Json, labels: &Json) -> bool {
 }
 
 /// Returns true if the webhook rejects the new pods that it selects while it has no backend.
-fn rejects_pods_while_down(webhook: &Json) -> bool {
+fn is_strict_for_pods(webhook: &Json) -> bool {
     let covers_pods = |rule: &Json| {
         let has_any = |field: &str, values: &[&str]| {
             items(&rule[field])
@@ -109,7 +109,7 @@ fn rejects_pods_while_down(webhook: &Json) -> bool {
 /// Returns true if a pod with these labels can't be created while the webhook has no backend. The
 /// webhook's `matchConditions` are not evaluated.
 pub fn rejects_pod_while_down(webhook: &Json, namespace_labels: &Json, pod_labels: &Json) -> bool {
-    rejects_pods_while_down(webhook)
+    is_strict_for_pods(webhook)
         && is_selected(&webhook["namespaceSelector"], namespace_labels)
         && is_selected(&webhook["objectSelector"], pod_labels)
 }
@@ -136,7 +136,7 @@ pub async fn find_own_webhook(
         // Conditions may exempt its own pods.
         let has_conditions = items(&webhook["matchConditions"]).next().is_some();
         let is_near = service["namespace"] == namespace && is_url_safe(name);
-        if !is_near || has_conditions || !rejects_pods_while_down(webhook) {
+        if !is_near || has_conditions || !is_strict_for_pods(webhook) {
             continue;
         }
 

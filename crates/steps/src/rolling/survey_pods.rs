@@ -68,3 +68,27 @@ fn check_drains_unless_begun(
         .and(&drain::check_successors(&leaving.samples, settings, state))
         .finish()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kopsrun_state::PlantedState;
+    use kopsrun_step_engine::test_cluster::TestCluster;
+    use serde_json::json;
+
+    #[test]
+    fn the_only_node_is_stopped_by_a_stuck_pod_but_by_no_budget() {
+        let cluster = TestCluster::new();
+        let mut state = PlantedState::new(&cluster.cx);
+        state.plant_json(&["nodes"], json!([{ "metadata": { "name": "only" } }]));
+        let settings = DrainSettings::default();
+        let mut leaving = LeavingPods::default();
+        leaving.outlook.endless_waits = ["a budget".to_owned()].into();
+        state.result(|state| check_drains_unless_begun(&leaving, &settings, state));
+
+        leaving.outlook.stuck_pods = ["default/web".to_owned()].into();
+        let refusal = state.refusal(|state| check_drains_unless_begun(&leaving, &settings, state));
+
+        assert!(refusal.contains("stuck in Terminating"), "{refusal}");
+    }
+}
