@@ -13,6 +13,18 @@ build_operator() {
   go get -tool $module/cmd/{controller,kubeseal}@"$1" && go_build "" $module/cmd/{controller,kubeseal}
 }
 
+# A CNI plugin that keeps the pods' addresses in the API.
+WHEREABOUTS=v0.9.2
+
+fetch_whereabouts() {
+  build_once whereabouts $WHEREABOUTS
+  echo "$BUILT/whereabouts-$WHEREABOUTS/whereabouts"
+}
+
+build_whereabouts() {
+  go get -tool "github.com/k8snetworkplumbingwg/whereabouts/cmd@$1" && go_build "" tool && mv bin/cmd bin/whereabouts
+}
+
 # --- more images for empty machines (empty.sh)
 
 METALLB=v0.15.2

@@ -97,7 +97,7 @@ fn install_calicos_files(lab: &TestLab) {
         let install = format!(
             r#"mkdir -p /etc/calico/certs; cd /etc/calico/certs; echo '{authority}' >ca_cert.crt
             echo '{pair}' | openssl x509 >cert.crt; echo '{pair}' | openssl pkey >key.pem
-            echo '{{"nodename": "{host}"}}' >/etc/cni/net.d/calico.conflist.template; echo {host} >/etc/cni/net.d/calico-kubeconfig
+            echo '{{"nodename": "{host}"}}' >/etc/cni/net.d/calico.conflist.template; printf 'users:\n- user:\n    token: {host}\n' >/etc/cni/net.d/calico-kubeconfig
             echo '{{"type": "macvlan", "ipam": {{"type": "whereabouts"}}}}' >/etc/cni/net.d/storage.conf"#
         );
         lab.sh(host, &install);

@@ -99,6 +99,9 @@ pub struct FileStatus {
     pub size: u64,
     /// The modification time, in seconds since 1970.
     pub mtime: f64,
+    /// The time of the last change of its content or its attributes. A copy can't preserve it.
+    pub ctime: f64,
+    pub isdir: bool,
     pub executable: bool,
 }
 

@@ -5,6 +5,7 @@ pub mod guide;
 pub mod jobs;
 mod loopback_members;
 mod moved_server;
+mod network_add_on;
 mod old_versions;
 mod policies;
 mod public_addresses;

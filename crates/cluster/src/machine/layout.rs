@@ -25,6 +25,8 @@ pub const ROOT_KUBECONFIG: &str = "/root/.kube/config";
 pub const KUBELET_KUBECONFIG: &str = "/etc/kubernetes/kubelet.conf";
 pub const BOOTSTRAP_KUBECONFIG: &str = "/etc/kubernetes/bootstrap-kubelet.conf";
 
+/// The default of the kubelet's `--root-dir`.
+pub const KUBELET_DIR: &str = "/var/lib/kubelet";
 /// The kubelet's flags. kubeadm writes this file and the next two.
 pub const KUBEADM_FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";
 pub const KUBEADM_KUBELET_CONFIG: &str = "/var/lib/kubelet/config.yaml";

@@ -7,6 +7,7 @@ use super::etcd_files::EtcdFiles;
 use super::kubelet_files;
 use crate::etcd::etcd_service::read_instances;
 use crate::machine::{find_node_kubeconfig, locate_on_host};
+use crate::template::network_files::NETWORK_DIRECTORIES;
 use kopsrun_backup::find_certificates::key_names;
 use kopsrun_backup::{PATHS, paths_of_flag};
 use kopsrun_cluster::machine::layout::{
@@ -35,10 +36,6 @@ for file in "$@" $more; do [ ! -d "$file" ] || printf 'own directory\t%s\n' "$(r
 set +f
 resolve() { for name; do [ ! -d "$name" ] || printf 'directory\t%s\t%s\n' "$name" "$(readlink -f -- "$name")"; done; }
 list() { kind=$1; shift; realpath -qez -- "$@" | xargs -0r sh -c 'find "$@" -type f -size -1024k ! -name ".*" -printf "$0\t%p\n" -o -type d -printf "$0 directory\t%p\n"' "$kind"; }"#;
-
-/// The directories in which network add-ons keep their credentials.
-pub const NETWORK_DIRECTORIES: [&str; 3] =
-    ["/etc/cni/net.d", "/etc/calico/certs", "/etc/cilium/certs"];
 
 /// The directories with the CAs that were added to the system's trust store, on Debian and on Red
 /// Hat.

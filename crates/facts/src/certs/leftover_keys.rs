@@ -5,11 +5,11 @@
 //! belongs to another cluster loses nothing, and the last copy of a CA's key is never deleted.
 
 use super::credential_file::{PemBlock, has_kubeconfig_token};
-use super::credential_paths::NETWORK_DIRECTORIES;
 use super::host_credentials::{CredentialFile, CredentialFiles};
 use super::kubelet_files;
 use super::rotation::{self, RotationRecord};
 use crate::encryption::{EncryptionFile, EncryptionKey};
+use crate::template::network_files::NETWORK_DIRECTORIES;
 use kopsrun_cluster::machine::layout::{KUBE_DIR, KUBESPRAY_ETCD_DIR};
 use std::collections::BTreeMap;
 use std::path::Path;

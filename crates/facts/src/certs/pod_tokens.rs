@@ -9,6 +9,7 @@ use constcat::concat;
 use k8s_openapi::api::core::v1::{KeyToPath, Pod, VolumeProjection};
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_cluster::machine::ComponentKind::Kubelet;
+use kopsrun_cluster::machine::layout::KUBELET_DIR;
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
@@ -49,7 +50,7 @@ pub async fn list_token_holders<'k>(
         .component(Kubelet)
         .map(|component| component.current_config())
         .unwrap_or_default();
-    let root = quote(kubelet.flag("root-dir").unwrap_or("/var/lib/kubelet"));
+    let root = quote(kubelet.flag("root-dir").unwrap_or(KUBELET_DIR));
     let script = format!(
         "grep -rhsoE '{HEADER}' -- {root}/pods/*/volumes/kubernetes.io~projected | sort -u"
     );

@@ -62,6 +62,7 @@ impl<'a> From<&'a TemplateNode> for NodeSoftware<'a> {
             swaps,
             kubeconfig_path,
             pod_network: _,
+            unknown_network_files: _,
             needed_paths: _,
         } = peer;
 

@@ -35,6 +35,8 @@ const SETTINGS: [&str; 6] = [
 ];
 /// The directories with the credentials of an add-on that keeps its data in etcd.
 const ETCD_CLIENTS: [&str; 2] = ["/etc/calico/certs", "/etc/cilium/certs"];
+/// The directories in which network add-ons keep their credentials.
+pub const NETWORK_DIRECTORIES: [&str; 3] = [CNI_SETTINGS, ETCD_CLIENTS[0], ETCD_CLIENTS[1]];
 const AUTHORITY: &str = "ca_cert.crt";
 const CERTIFICATE: &str = "cert.crt";
 /// It is never read, because each node gets its own.
@@ -60,7 +62,7 @@ fn find_cni_extension(path: &str) -> Option<&str> {
 }
 
 /// Returns true for a file that a container runtime reads as a network.
-fn is_network(path: &str) -> bool {
+pub(super) fn is_network(path: &str) -> bool {
     matches!(find_cni_extension(path), Some("conf" | "conflist" | "json"))
 }
 
@@ -80,6 +82,8 @@ fn is_shared(path: &str, content: &[u8]) -> bool {
 pub(super) struct NetworkFiles {
     /// Those that a new node gets, as the installer wrote them.
     pub(super) files: BTreeMap<String, HostFile>,
+    /// Those in [`CNI_SETTINGS`] whose writer their names don't show, except for networks and credentials.
+    pub(super) unknown: BTreeMap<String, HostFile>,
     /// The path of the network that its pods use: the first by name.
     pub(super) pod_network: Option<String>,
 }
@@ -101,12 +105,12 @@ pub(super) async fn read_network_files(
 
     let mut files = host_files::files(remote, &paths).await?;
     let pod_network = files.keys().find(|path| is_network(path)).cloned();
-    let mut others: BTreeMap<_, _> = files
+    let mut unknown: BTreeMap<_, _> = files
         .extract_if(.., |path, _| !is_known_by_name(path))
         .collect();
-    others.retain(|path, file| is_shared(path, file.bytes.expose()));
-    remove_credentials(&mut others);
-    files.extend(others);
+    remove_credentials(&mut unknown);
+    files.extend(unknown.extract_if(.., |path, file| is_shared(path, file.bytes.expose())));
+    unknown.retain(|path, _| !is_network(path));
 
     if let Some(file) = files.get_mut(KUBE_ROUTER) {
         let text = remove_subnets(file.bytes.expose()).map_err(|why| {
@@ -117,7 +121,11 @@ pub(super) async fn read_network_files(
         })?;
         file.bytes = Secret::new(text);
     }
-    Ok(NetworkFiles { files, pod_network })
+    Ok(NetworkFiles {
+        files,
+        unknown,
+        pod_network,
+    })
 }
 
 fn remove_subnets(list: &[u8]) -> serde_json::Result<Vec<u8>> {

@@ -102,6 +102,10 @@ pub struct TemplateNode {
     /// The path of the settings of its pods' network.
     #[serde(skip)]
     pub pod_network: Option<String>,
+    /// The other files in the add-on's directory that hold no credentials. A new node gets those
+    /// that a second node has with the same content.
+    #[serde(skip)]
+    pub unknown_network_files: BTreeMap<String, HostFile>,
     /// The paths that the pods' network needs and that can't be copied, each with what uses it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub needed_paths: BTreeMap<String, String>,
@@ -256,6 +260,7 @@ impl TemplateNode {
             swaps: machine.kernel().has_swap,
             kubeconfig_path,
             pod_network: network.pod_network,
+            unknown_network_files: network.unknown,
             needed_paths: BTreeMap::new(),
             files,
             identity: read_node_names(node),

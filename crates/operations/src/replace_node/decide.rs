@@ -254,6 +254,7 @@ impl NodeExchange<'_> {
     }
 
     fn decide_join(&self) -> PlanResult<join::JoinFindings> {
+        let (old, new) = self.options.hosts();
         let request = JoinRequest {
             hosts: &[self.options.target_host().to_owned()],
             replaces: Some(self.before),
@@ -262,7 +263,8 @@ impl NodeExchange<'_> {
                 .choose_version(&self.cx.site, self.before, self.state)?,
             patience: self.options.ready_timeout,
             is_unconfirmed: self.machine.is_unconfirmed,
-            has_hook: self.options.hooks.before.is_some(),
+            // The hook runs on the old node's host.
+            has_hook: self.options.hooks.before.is_some() && old == new,
         };
         join::decide(self.cx, request, self.state)
     }

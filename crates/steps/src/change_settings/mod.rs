@@ -13,6 +13,7 @@ use fallback::PendingChange;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::machine::layout::KUBEADM_KUBELET_CONFIG;
+use kopsrun_cluster::machine::layout::KUBELET_DIR;
 use kopsrun_cluster::machine::{
     ComponentConfig, ComponentKind, ComponentState, ComponentSupervisor,
 };
@@ -200,7 +201,7 @@ fn list_state_files(update: &ComponentUpdate, state: &ComponentState) -> Vec<Str
         return Vec::new();
     }
 
-    let dir = state.config.flag("root-dir").unwrap_or("/var/lib/kubelet");
+    let dir = state.config.flag("root-dir").unwrap_or(KUBELET_DIR);
     let names = ["cpu_manager_state", "memory_manager_state"].into_iter();
     names.map(|name| format!("{dir}/{name}")).collect()
 }

@@ -41,10 +41,7 @@ pub fn decide(
         version,
         checkout,
     } = choose_source(site, request, is_control_plane, state)?;
-    let mut template = adapt_endpoint(cx, request, chosen.template, state)?;
-    if request.has_hook {
-        template.needed_paths.clear();
-    }
+    let template = adapt_endpoint(cx, request, chosen.template, state)?;
     let provisioner = match checkout {
         Some(checkout) => NodeProvisioner::Kubespray(checkout),
         None => choose_provisioner(site, &hosts[0], &template, state)?,
@@ -96,6 +93,7 @@ pub fn decide(
         bundles,
         bringing: tokio::sync::Mutex::default(),
         patience: request.patience.0,
+        has_hook: request.has_hook,
     };
     node_join.check_step_file(state)?;
     notes.extend(node_join.plan_machines(before, state)?);

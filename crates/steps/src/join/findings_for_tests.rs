@@ -33,6 +33,7 @@ impl JoinFindings {
             bundles: Default::default(),
             bringing: Default::default(),
             patience: Default::default(),
+            has_hook: false,
         };
 
         Self {

@@ -64,6 +64,8 @@ pub(super) struct JoinContext {
     pub(super) bringing: tokio::sync::Mutex<()>,
     /// The time that a node may take to become healthy.
     pub(super) patience: Duration,
+    /// True if the operator's tasks run before the join, and may write files on the machine.
+    pub(super) has_hook: bool,
 }
 
 impl JoinContext {

@@ -1,11 +1,12 @@
 //! Refuses a machine that lacks something that its settings need, and that can't be copied from
 //! another node.
 
-use super::join_context::JoinContext;
+use super::join_context::{JoinContext, NewNode};
 use super::machine_plan::MachinePlan;
 use super::saved_settings::SavedSettings;
 use crate::inspect_new_machine::INSTALL_MODULES;
 use kopsrun_cluster::machine::layout::KUBEADM_CONFIG;
+use kopsrun_facts::host::has_path;
 use kopsrun_facts::node::kubeconfig;
 use kopsrun_facts::template::container_runtime::list_paths;
 use kopsrun_facts::template::node_files::NodeFile;
@@ -26,6 +27,12 @@ struct RequiredFile {
     /// The file, as the message of the refusal names it.
     what: String,
     hint: String,
+}
+
+impl RequiredFile {
+    fn describe_absence(self, host: &str) -> OperationError {
+        OperationError::new(format!("{host} lacks {}", self.what)).hint(self.hint)
+    }
 }
 
 impl JoinContext {
@@ -127,8 +134,35 @@ impl JoinContext {
             return Ok(());
         };
 
-        let why = format!("{} lacks {}", host.name, file.what);
-        Err(OperationError::new(why).hint(file.hint).into())
+        Err(file.describe_absence(host.name).into())
+    }
+
+    /// Requires the files of the network add-on that a hook or the operator's playbook had to write.
+    pub(super) async fn require_network_files(
+        &self,
+        new_node: &NewNode,
+    ) -> Result<(), OperationError> {
+        let remote = self.connect(new_node).await?;
+        for file in self.list_network_needs(&new_node.plan) {
+            if !has_path(&remote, &file.path).await? {
+                return Err(file.describe_absence(&new_node.host));
+            }
+        }
+        Ok(())
+    }
+
+    fn list_network_needs(&self, plan: &MachinePlan) -> Vec<RequiredFile> {
+        let peer = &self.peer.host;
+        let mut needed = self.peer.needed_paths.clone();
+        needed.retain(|path, _| plan.files.iter().all(|file| file.path() != path));
+        let describe = |(path, user)| RequiredFile {
+            what: format!("{path}, which {user} needs for the pods' network"),
+            hint: format!(
+                "that of {peer} may have its own addresses or keys, so it isn't copied: write the new node's there, then run this command again"
+            ),
+            path,
+        };
+        needed.into_iter().map(describe).collect()
     }
 
     /// Returns the files that the network add-on needs, the kubelet's `resolvConf` below
@@ -144,16 +178,10 @@ impl JoinContext {
                 || plan.files.iter().any(|file| file.path() == *named)
         };
 
-        let peer = &self.peer.host;
-        let needed = self.peer.needed_paths.iter().map(|(path, user)| RequiredFile {
-            path: path.clone(),
-            what: format!("{path}, which {user} needs for the pods' network"),
-            hint: format!(
-                "that of {peer} may have its own addresses or keys, so it isn't copied: write the new node's there, then run this command again"
-            ),
-        });
-
-        let mut requirements: Vec<_> = needed.collect();
+        let mut requirements = Vec::new();
+        if !self.has_hook {
+            requirements = self.list_network_needs(plan);
+        }
         for file in &plan.files {
             let NodeFile::File { path, content, .. } = file else {
                 continue;

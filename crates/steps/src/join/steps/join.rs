@@ -115,6 +115,9 @@ impl JoinContext {
     }
 
     async fn join_one(&self, new_node: &NewNode) -> Result<(), OperationError> {
+        if !self.is_kubesprays() {
+            self.require_network_files(new_node).await?;
+        }
         self.register_node(new_node).await?;
         let kube = self.cx.kube().await?;
 
