@@ -147,7 +147,7 @@ impl StepsEnd {
         undone: &str,
     ) -> OperationReport {
         let Some((step, mut why)) = self.failure else {
-            return done;
+            return done.hints(cx.describe_unverified());
         };
 
         why.message = format!("{step}: {}", why.message);

@@ -6,11 +6,13 @@ use super::intents::IntentStore;
 use super::report::{OperationReport, OperationStop};
 use super::tagged_playbook::StepFileRun;
 use super::wait::WaitControl;
+use super::wording::list_some;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_cluster::{ClusterLock, EtcdCluster};
 use kopsrun_journal::{EventSink, FileLock, RecordedRun, RunEvent, TaskStatus};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, PoisonError};
 use tokio::sync::{Mutex, OnceCell};
 use tokio_util::sync::CancellationToken;
 
@@ -37,6 +39,8 @@ pub struct RunContext {
     pub(super) held_locks: Arc<Mutex<Vec<FileLock>>>,
     pub(super) intents: Arc<Mutex<IntentStore>>,
     pub clients: Arc<RunClients>,
+    /// The hosts of [`Self::note_unverified`].
+    unverified: Arc<std::sync::Mutex<BTreeSet<String>>>,
     /// True if the context was made by [`Self::for_preview`]. Its events are then dropped.
     is_preview: bool,
 }
@@ -77,10 +81,34 @@ impl RunContext {
             stop,
             lease: Arc::default(),
             held_locks: Arc::default(),
+            unverified: Arc::default(),
             intents: Arc::default(),
             clients: Arc::default(),
             is_preview: false,
         }
+    }
+
+    /// Notes that no test pod has worked on the host, so that the last lines say so.
+    pub fn note_unverified(&self, host: &str) {
+        let mut hosts = self
+            .unverified
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        hosts.insert(host.to_owned());
+    }
+
+    /// Returns the line for the hosts of [`Self::note_unverified`], or `None` if there is none.
+    pub(super) fn describe_unverified(&self) -> Option<String> {
+        let hosts = self
+            .unverified
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        (!hosts.is_empty()).then(|| {
+            format!(
+                "NOT verified: that pods work on {}, because the test pod fails on other nodes too",
+                list_some(&*hosts)
+            )
+        })
     }
 
     /// Returns the same run with another view of the cluster, such as its etcd for events.

@@ -5,6 +5,7 @@
 //! no tools, so the host's tools are run in the pod's network namespace.
 
 use crate::{maintenance_cordon, readiness};
+use http::Method;
 use jiff::Timestamp;
 use kopsrun_cluster::kube::{
     KubeClient, Node, NodeTaint, Pod, is_ready, node_of, pod_is_ready, taints,
@@ -13,12 +14,12 @@ use kopsrun_cluster::machine::{ProcessSelector, process_root};
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_facts::addresses;
 use kopsrun_facts::node;
+use kopsrun_facts::settings::items;
 use kopsrun_journal::{MessageLevel, RunEvent};
-use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::OperatorHint;
 use kopsrun_step_engine::variables::KOPSRUN_PROBE_IMAGE;
-use kopsrun_step_engine::{OperationError, WaitControl};
-use serde_json::json;
+use kopsrun_step_engine::{OperationError, RunContext, WaitControl};
+use serde_json::{Value as Json, json};
 use std::time::Duration;
 
 /// A script that prints the sandbox image of the running container runtime. With dockershim, no
@@ -34,6 +35,7 @@ const OTHER_NODES_DELAY: Duration = Duration::from_secs(30);
 const CORDON: &str = "node.kubernetes.io/unschedulable";
 /// The label by which a test pod is found.
 const LABEL: &str = "kopsrun.io/probe";
+const POLICIES: &str = "/apis/networking.k8s.io/v1/namespaces/kube-system/networkpolicies";
 const UNSCHEDULED: &str = "a test pod is not scheduled there";
 const NO_SCHEDULER: &str = "no scheduler has looked at a test pod";
 const PAUSE: Duration = Duration::from_millis(300);
@@ -56,7 +58,7 @@ pub(crate) async fn read_sandbox_image(remote: &RemoteHost) -> Result<String, Op
 }
 
 pub struct PodProbe<'a> {
-    pub site: &'a ClusterSite,
+    pub cx: &'a RunContext,
     pub wait: WaitControl<'a>,
     pub kube: &'a KubeClient,
 }
@@ -87,8 +89,8 @@ impl PodProbe<'_> {
         worked_before: Option<bool>,
     ) -> Result<(), OperationError> {
         let nodes =
-            addresses::read_nodes_of_hosts(self.site, self.kube, &[host.to_owned()]).await?;
-        let node = node::require_node(self.site, &nodes, host)?;
+            addresses::read_nodes_of_hosts(&self.cx.site, self.kube, &[host.to_owned()]).await?;
+        let node = node::require_node(&self.cx.site, &nodes, host)?;
         let target = ProbeTarget::without_scheduler(host, node);
         self.verify_target(target, limit, worked_before).await
     }
@@ -129,12 +131,13 @@ impl PodProbe<'_> {
                 (MessageLevel::Info, self.probe(target, limit).await?)
             }
             Err(_) if self.wait.is_cancelled() => return Err(OperationError::stopped_by_operator()),
-            Err(why) => (
-                MessageLevel::Warning,
-                format!(
+            Err(why) => {
+                self.cx.note_unverified(target.host);
+                let text = format!(
                     "the node can't be verified, because the test pod fails on other nodes too: {why}"
-                ),
-            ),
+                );
+                (MessageLevel::Warning, text)
+            }
         };
 
         self.wait.sink.emit(RunEvent::Note {
@@ -146,7 +149,7 @@ impl PodProbe<'_> {
     }
 
     fn is_off(&self, host: &str) -> Result<bool, OperationError> {
-        Ok(self.site.variable(host, KOPSRUN_PROBE_IMAGE)?.as_deref() == Some("none"))
+        Ok(self.cx.site.variable(host, KOPSRUN_PROBE_IMAGE)?.as_deref() == Some("none"))
     }
 
     /// Returns true if the probe passes on at least one of two nodes that are in service.
@@ -156,7 +159,7 @@ impl PodProbe<'_> {
             .iter()
             .filter(|node| is_ready(node) && !maintenance_cordon::is_held(node));
         let serving: Vec<_> = serving
-            .filter_map(|node| Some((node::host(self.site, &nodes, node::name(node))?, node)))
+            .filter_map(|node| Some((node::host(&self.cx.site, &nodes, node::name(node))?, node)))
             .take(2)
             .collect();
         for (host, node) in serving {
@@ -177,9 +180,9 @@ impl PodProbe<'_> {
     ) -> Result<String, OperationError> {
         let host = target.host;
         let name = node::name(target.node);
-        let remote = self.site.host(host).await?;
+        let remote = self.cx.site.host(host).await?;
         let mark = Timestamp::now().as_nanosecond().to_string();
-        let image = match self.site.variable(host, KOPSRUN_PROBE_IMAGE)? {
+        let image = match self.cx.site.variable(host, KOPSRUN_PROBE_IMAGE)? {
             Some(image) => image,
             None => read_sandbox_image(&remote).await?,
         };
@@ -189,6 +192,10 @@ impl PodProbe<'_> {
         // Delete a test pod that a killed run may have left behind.
         self.kube.force_delete_pod(&pod).await?;
         self.kube.create_pod(&pod).await?;
+        if let Err(why) = self.allow_dns(&mark).await {
+            let text = format!("a NetworkPolicy may stop the test pod: {why}");
+            self.wait.sink.warn(Some(host), text);
+        }
 
         let attempt = || async {
             let result = async {
@@ -228,6 +235,34 @@ impl PodProbe<'_> {
         why.hints
             .extend(unmet.unwrap_or_default().map(OperatorHint::from));
         Err(why)
+    }
+
+    /// Exempts the DNS queries of the test pod, if NetworkPolicies limit the connections of system
+    /// pods. The pod owns the exemption, so Kubernetes deletes both together.
+    async fn allow_dns(&self, mark: &str) -> Result<(), OperationError> {
+        let policies = self.kube.objects(POLICIES).await?.use_to_refuse_or_wait();
+        let limits_egress =
+            |policy: &Json| items(&policy["spec"]["policyTypes"]).any(|kind| kind == "Egress");
+        if !policies.iter().flatten().any(limits_egress) {
+            return Ok(());
+        }
+
+        for pod in self.kube.system_pods(&format!("{LABEL}={mark}")).await? {
+            let owner = json!({ "apiVersion": "v1", "kind": "Pod", "name": pod.metadata.name, "uid": pod.metadata.uid });
+            let ports = ["UDP", "TCP"].map(|protocol| json!({ "protocol": protocol, "port": 53 }));
+            let policy = json!({
+                "metadata": { "generateName": "kopsrun-probe-", "ownerReferences": [owner] },
+                "spec": {
+                    "podSelector": { "matchLabels": { LABEL: mark } },
+                    "policyTypes": ["Egress"],
+                    "egress": [{ "ports": ports }],
+                },
+            });
+            self.kube
+                .send("exempt it", Method::POST, POLICIES, &policy)
+                .await?;
+        }
+        Ok(())
     }
 
     /// Checks that the scheduler has placed the test pod on the node. The error lists the node's

@@ -53,7 +53,7 @@ async fn run(context: &ConfigureContext) -> Result<String, OperationError> {
     names.dedup();
 
     let probe = PodProbe {
-        site: &context.cx.site,
+        cx: &context.cx,
         kube,
         wait,
     };

@@ -318,7 +318,7 @@ impl RollingContext {
 
     async fn probe<'a>(&'a self, wait: WaitControl<'a>) -> Result<PodProbe<'a>, OperationError> {
         Ok(PodProbe {
-            site: &self.cx.site,
+            cx: &self.cx,
             kube: self.cx.kube().await?,
             wait,
         })

@@ -97,7 +97,7 @@ async fn verify_cluster(creation: &CreateContext) -> Result<(), OperationError> 
     }
 
     let probe = PodProbe {
-        site: &creation.cx.site,
+        cx: &creation.cx,
         wait: creation.cx.wait(),
         kube: &kube,
     };

@@ -149,7 +149,7 @@ impl JoinContext {
         let is_new = maintenance_cordon::is_joining(&node);
         let wait = self.cx.wait();
         let probe = PodProbe {
-            site: &self.cx.site,
+            cx: &self.cx,
             kube,
             wait,
         };
