@@ -47,22 +47,29 @@ fn list_sources(pod: &Json) -> BTreeSet<AddressSource> {
     sources
 }
 
-/// Reads the DaemonSets in the hosts' network. A tenant's ordinary pods don't count, because they
+/// Reads the workloads in the hosts' network. A tenant's ordinary pods don't count, because they
 /// must not be able to stop a removal.
 pub async fn read_fixed_addresses(kube: &KubeClient) -> Result<FixedAddresses, OperationError> {
-    let daemon_sets = kube.objects("/apis/apps/v1/daemonsets").await?;
-    let mut found = FixedAddresses::new();
-    for daemon_set in daemon_sets.use_to_refuse_or_wait().unwrap_or_default() {
-        let pod = &daemon_set["spec"]["template"]["spec"];
-        if pod["hostNetwork"] != true {
-            continue;
-        }
+    let mut workloads = Vec::new();
+    for kind in ["daemonset", "deployment"] {
+        let path = format!("/apis/apps/v1/{kind}s");
+        kube.for_each_object(&path, |workload| {
+            let workload: Json = workload.use_to_refuse_or_wait();
+            let pod = &workload["spec"]["template"]["spec"];
+            if pod["hostNetwork"] == true {
+                let [namespace, name] =
+                    ["namespace", "name"].map(|key| to_text(&workload["metadata"][key]));
+                workloads.push((namespace, format!("{kind}/{name}"), list_sources(pod)));
+            }
+        })
+        .await?;
+    }
 
-        let [namespace, own] =
-            ["namespace", "name"].map(|key| to_text(&daemon_set["metadata"][key]));
-        for source in list_sources(pod) {
+    let mut found = FixedAddresses::new();
+    for (namespace, own, sources) in workloads {
+        for source in sources {
             let (object, address) = match source {
-                AddressSource::Written(address) => (format!("daemonset/{own}"), Some(address)),
+                AddressSource::Written(address) => (own.clone(), Some(address)),
                 AddressSource::ConfigMap { name, key } => {
                     let path = format!("/api/v1/namespaces/{namespace}/configmaps/{name}");
                     let map = kube.object(&path).await?.unwrap_or_default();

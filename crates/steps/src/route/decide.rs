@@ -233,19 +233,22 @@ fn find_cut_off_add_on(
     state: &ClusterState,
 ) -> PlanResult<Option<OperationError>> {
     let old = leaving_node.names(site);
-    let mut fixed = state.fixed_api_addresses()?.iter();
-    let found = fixed.find_map(|(object, own)| Some((object, own.intersection(&old).next()?)));
+    let mut fixed = state.fixed_api_addresses()?.clone();
+    fixed.retain(|_, own| !own.is_disjoint(&old));
+    let Some(address) = fixed.values().find_map(|own| own.intersection(&old).next()) else {
+        return Ok(None);
+    };
 
-    Ok(found.map(|(object, address)| {
-        OperationError::new(format!(
-            "an add-on reaches the API server only at {address}, which is {}",
-            leaving_node.host
-        ))
-        .hint(format!(
-            "set {API_HOST_VARIABLE} to another API server, and restart its pods: kubectl edit {object}"
-        ))
-        .hint("change its source too: Cilium's k8sServiceHost, or Calico's ConfigMap kubernetes-services-endpoint")
-    }))
+    let edits = fixed.keys().map(|object| {
+        format!("set {API_HOST_VARIABLE} to another API server, and restart the pods: kubectl edit {object}")
+    });
+    let why = OperationError::new(format!(
+        "an add-on reaches the API server only at {address}, which is {}",
+        leaving_node.host
+    ));
+    Ok(Some(why.hints(edits).hint(
+        "change its source too: Cilium's k8sServiceHost, or Calico's ConfigMap kubernetes-services-endpoint",
+    )))
 }
 
 /// Returns a refusal if a node would, or might, be left without an API server.
