@@ -25,6 +25,13 @@ pub const ROOT_KUBECONFIG: &str = "/root/.kube/config";
 pub const KUBELET_KUBECONFIG: &str = "/etc/kubernetes/kubelet.conf";
 pub const BOOTSTRAP_KUBECONFIG: &str = "/etc/kubernetes/bootstrap-kubelet.conf";
 
+/// The directory in which container runtimes look for the settings of the pods' network.
+pub const CNI_SETTINGS: &str = "/etc/cni/net.d";
+/// The directories with the credentials of a network add-on that keeps its data in etcd.
+pub const ETCD_CLIENTS: [&str; 2] = ["/etc/calico/certs", "/etc/cilium/certs"];
+/// The directories in which network add-ons keep their credentials.
+pub const NETWORK_DIRECTORIES: [&str; 3] = [CNI_SETTINGS, ETCD_CLIENTS[0], ETCD_CLIENTS[1]];
+
 /// The default of the kubelet's `--root-dir`.
 pub const KUBELET_DIR: &str = "/var/lib/kubelet";
 /// The kubelet's flags. kubeadm writes this file and the next two.

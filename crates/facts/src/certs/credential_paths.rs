@@ -7,12 +7,11 @@ use super::etcd_files::EtcdFiles;
 use super::kubelet_files;
 use crate::etcd::etcd_service::read_instances;
 use crate::machine::{find_node_kubeconfig, locate_on_host};
-use crate::template::network_files::NETWORK_DIRECTORIES;
 use kopsrun_backup::find_certificates::key_names;
 use kopsrun_backup::{PATHS, paths_of_flag};
 use kopsrun_cluster::machine::layout::{
     ADMIN_KUBECONFIG, CONTROLLER_MANAGER_KUBECONFIG, KUBE_DIR, KUBELET_KUBECONFIG,
-    SCHEDULER_KUBECONFIG, SUPER_ADMIN_KUBECONFIG,
+    NETWORK_DIRECTORIES, SCHEDULER_KUBECONFIG, SUPER_ADMIN_KUBECONFIG,
 };
 use kopsrun_cluster::machine::{ComponentKind, MachineModel};
 use kopsrun_cluster::{RemoteHost, quote};

@@ -9,8 +9,7 @@ use super::host_credentials::{CredentialFile, CredentialFiles};
 use super::kubelet_files;
 use super::rotation::{self, RotationRecord};
 use crate::encryption::{EncryptionFile, EncryptionKey};
-use crate::template::network_files::NETWORK_DIRECTORIES;
-use kopsrun_cluster::machine::layout::{KUBE_DIR, KUBESPRAY_ETCD_DIR};
+use kopsrun_cluster::machine::layout::{KUBE_DIR, KUBESPRAY_ETCD_DIR, NETWORK_DIRECTORIES};
 use std::collections::BTreeMap;
 use std::path::Path;
 

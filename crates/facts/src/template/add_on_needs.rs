@@ -2,14 +2,14 @@
 //! The plan requires these paths on the new machine, because its pods would get no network.
 
 use super::container_runtime::{belongs_to_machine, list_words};
-use super::network_files::{CNI_SETTINGS, is_network};
+use super::network_files::is_network;
 use super::template_node::TemplateNode;
 use crate::host::list_matching;
 use crate::settings::items;
 use crate::workloads::workload_name;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{KubeClient, Pod, controller};
-use kopsrun_cluster::machine::layout::{KUBE_DIR, KUBELET_DIR};
+use kopsrun_cluster::machine::layout::{CNI_SETTINGS, KUBE_DIR, KUBELET_DIR};
 use kopsrun_step_engine::OperationError;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
@@ -62,14 +62,17 @@ fn list_named(container: &Json, mount: &Json, path: &str) -> Vec<String> {
     words
         .filter(|word| !word.contains(".."))
         .filter_map(|word| Path::new(word).strip_prefix(inside).ok())
-        .map(|rest| Path::new(path).join(rest).display().to_string())
+        .map(|rest| format!("{}/{}", path.trim_end_matches('/'), rest.display()))
         .collect()
 }
 
 fn list_mounts(pod: &Pod) -> Vec<HostMount> {
     let spec = json!(pod.spec);
     let status = json!(pod.status);
-    let is_of_admin = pod.metadata.namespace.as_deref() == Some("kube-system");
+    let user = match pod.metadata.namespace.as_deref() {
+        Some("kube-system") => workload_name(pod),
+        _ => None,
+    };
 
     let mut mounts = Vec::new();
     for (containers, statuses) in [
@@ -86,7 +89,7 @@ fn list_mounts(pod: &Pod) -> Vec<HostMount> {
                     is_file: volume["hostPath"]["type"] == "File",
                     started: find_start(&status[statuses], container).unwrap_or_default(),
                     named: list_named(container, mount, path),
-                    user: workload_name(pod).filter(|_| is_of_admin),
+                    user: user.clone(),
                 })
             }));
         }

@@ -8,6 +8,7 @@ use super::node_files::SiblingCertificate;
 use super::withheld_files::remove_credentials;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::machine::layout::{CNI_SETTINGS, ETCD_CLIENTS};
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_safe_types::secret::Secret;
 use kopsrun_step_engine::{OperationError, host_files};
@@ -16,8 +17,6 @@ use std::collections::BTreeMap;
 
 /// The directory of the rules that keep NetworkManager away from the add-on's interfaces.
 pub const NETWORK_MANAGER: &str = "/etc/NetworkManager/conf.d";
-/// The directory in which container runtimes look for the settings of the pods' network.
-pub(super) const CNI_SETTINGS: &str = "/etc/cni/net.d";
 /// The plugins of the CNI project that give a pod its interface. An add-on's own settings name its own plugin.
 const PLAIN_PLUGINS: [&str; 6] = ["bridge", "host-device", "ipvlan", "macvlan", "ptp", "vlan"];
 /// The plugins whose settings have addresses that belong to one node.
@@ -33,10 +32,6 @@ const SETTINGS: [&str; 6] = [
     constcat::concat!(NETWORK_MANAGER, "/calico.conf"),
     constcat::concat!(NETWORK_MANAGER, "/k8s.conf"),
 ];
-/// The directories with the credentials of an add-on that keeps its data in etcd.
-const ETCD_CLIENTS: [&str; 2] = ["/etc/calico/certs", "/etc/cilium/certs"];
-/// The directories in which network add-ons keep their credentials.
-pub const NETWORK_DIRECTORIES: [&str; 3] = [CNI_SETTINGS, ETCD_CLIENTS[0], ETCD_CLIENTS[1]];
 const AUTHORITY: &str = "ca_cert.crt";
 const CERTIFICATE: &str = "cert.crt";
 /// It is never read, because each node gets its own.
