@@ -19,6 +19,11 @@ pub const AT_ONCE: usize = 16;
 pub enum AdmissionFault {
     /// A ConfigMap or a Secret is missing. The text is like `secrets/db`.
     MissingObject(String),
+    /// The pod never pulls this image, and the other nodes lack it. It is not recorded.
+    MissingImage {
+        #[serde(skip, default = "crate::unrecorded::name_unrecorded_reason")]
+        image: String,
+    },
     /// The pod's node has all backends of this webhook, which would reject the successor.
     OwnWebhook(String),
     Rejected {
@@ -36,6 +41,11 @@ impl AdmissionFault {
                 "{workload} could start no new pod, because {object} is missing"
             ))
             .hint("create it again, then run this command again"),
+            Self::MissingImage { image } => OperationError::new(format!(
+                "{workload} could start no new pod, because it never pulls its image, and the other nodes lack it: {image:.200}"
+            ))
+            .hint("import the image there with `ctr -n k8s.io images import`, then wait a minute until the nodes report it")
+            .hint("or pin the workload to its node, with a nodeSelector"),
             Self::OwnWebhook(name) => OperationError::new(format!(
                 "{workload} would get no new pod, because that needs the webhook {name:.200}, which only its old pods serve"
             ))

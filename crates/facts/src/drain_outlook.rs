@@ -26,6 +26,9 @@ const PLAIN_CONTROLLERS: [&str; 4] = [
 /// A pod that still runs so long after its grace period will not end by itself.
 const STUCK_LIMIT: SignedDuration = SignedDuration::from_mins(10);
 
+/// A budget that has lacked healthy pods for so long is not just waiting for a rollout.
+const SHORTAGE_LIMIT: SignedDuration = SignedDuration::from_mins(5);
+
 /// The effects of the drains of some nodes, one node at a time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainOutlook {
@@ -65,6 +68,27 @@ impl DrainOutlook {
         let describe = |pod| format!("{} on {}", pod_label(pod), crate::node::name(node));
         self.stuck_pods
             .extend(pods.iter().filter(is_stuck).map(describe));
+    }
+
+    /// Notes the budgets that keep one of the node's `pods` because their workload is broken.
+    pub fn add_broken_budgets(
+        &mut self,
+        node: &Node,
+        pods: &[Pod],
+        budgets: &[DisruptionBudget],
+        now: Timestamp,
+    ) {
+        if is_unreachable(node) {
+            return;
+        }
+        let asking = pods
+            .iter()
+            .filter(|pod| !has_finished(pod) && !is_terminating(pod) && !is_pending(pod));
+        for pod in asking {
+            let guards = budgets.iter().filter(|budget| budget.guards(pod));
+            self.endless_waits
+                .extend(guards.filter_map(|budget| describe_broken_budget(budget, pod, now)));
+        }
     }
 
     pub fn add_node(
@@ -121,12 +145,57 @@ fn is_pending(pod: &Pod) -> bool {
     status.and_then(|status| status.phase.as_deref()) == Some("Pending")
 }
 
+/// Returns true if an operator may lift the budget when the pod's node is cordoned.
+fn may_be_lifted(budget: &DisruptionBudget, pod: &Pod) -> bool {
+    let is_plain = controller(pod).is_some_and(|(kind, _)| PLAIN_CONTROLLERS.contains(&&*kind));
+    !is_plain || budget.metadata.owner_references.is_some()
+}
+
+/// Says why the budget keeps the pod until somebody repairs its workload, or returns `None` if it
+/// doesn't.
+fn describe_broken_budget(budget: &DisruptionBudget, pod: &Pod, now: Timestamp) -> Option<String> {
+    let status = &budget.status;
+    let evicts_unhealthy =
+        budget.spec.unhealthy_pod_eviction_policy.as_deref() == Some("AlwaysAllow");
+    let is_kept = if pod_is_ready(pod) {
+        status.disruptions_allowed == 0 && status.current_healthy < status.expected_pods
+    } else {
+        status.current_healthy < status.desired_healthy && !evicts_unhealthy
+    };
+
+    let mut changes = status
+        .conditions
+        .iter()
+        .flat_map(|one| &one.last_transition_time);
+    let is_old = changes.any(|time| now.duration_since(time.0) > SHORTAGE_LIMIT);
+    let mut containers = pod
+        .status
+        .iter()
+        .flat_map(|status| status.container_statuses.iter().flatten());
+    let crashes = containers.any(|container| !container.ready && container.restart_count > 1);
+    if !is_kept || !(is_old || crashes) || may_be_lifted(budget, pod) {
+        return None;
+    }
+
+    let remedy = if pod_is_ready(pod) {
+        "repair the others"
+    } else {
+        "repair them, or set its `unhealthyPodEvictionPolicy: AlwaysAllow`"
+    };
+    Some(format!(
+        "PodDisruptionBudget {} of {} has only {} of {} pods healthy: {remedy}",
+        budget.name(),
+        describe_owner(pod),
+        status.current_healthy,
+        status.expected_pods
+    ))
+}
+
 /// Says why the budget never lets its pods leave a node, or returns `None` if it may. `pod` is one
 /// of these pods, of which `stranded` fit on no other node.
 fn describe_endless_wait(budget: &DisruptionBudget, pod: &Pod, stranded: usize) -> Option<String> {
-    let is_plain = controller(pod).is_some_and(|(kind, _)| PLAIN_CONTROLLERS.contains(&&*kind));
     let status = &budget.status;
-    if !is_plain || budget.metadata.owner_references.is_some() || status.expected_pods == 0 {
+    if may_be_lifted(budget, pod) || status.expected_pods == 0 {
         return None;
     }
 
@@ -213,6 +282,30 @@ mod tests {
         assert!(is_stuck(30, 11));
         assert!(!is_stuck(30, 9));
         assert!(!is_stuck(0, 11), "only a finalizer keeps it");
+    }
+
+    #[test]
+    fn a_budget_that_has_long_lacked_a_pod_keeps_the_others() {
+        let mut budget = make_budget(1, 2);
+        budget.status.current_healthy = 1;
+        let since = json!([{ "lastTransitionTime": "1970-01-01T00:00:00Z" }]);
+        budget.status.conditions = from_value(since).expect("conditions");
+        let healthy = make_pod("web", "a", json!({}));
+        let mut broken = healthy.clone();
+        broken.status = None;
+        let describe = |budget: &DisruptionBudget, pod, minutes| {
+            let now = Timestamp::UNIX_EPOCH + SignedDuration::from_mins(minutes);
+            describe_broken_budget(budget, pod, now).unwrap_or_default()
+        };
+
+        assert!(describe(&budget, &healthy, 6).ends_with("1 of 2 pods healthy: repair the others"));
+        assert_eq!(describe(&budget, &healthy, 4), "");
+        assert_eq!(describe(&budget, &broken, 6), "");
+
+        budget.status.current_healthy = 0;
+        assert!(describe(&budget, &broken, 6).contains("AlwaysAllow"));
+        budget.spec.unhealthy_pod_eviction_policy = Some("AlwaysAllow".to_owned());
+        assert_eq!(describe(&budget, &broken, 6), "");
     }
 
     #[test]

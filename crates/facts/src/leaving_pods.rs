@@ -135,7 +135,11 @@ impl LeavingPods {
                 });
 
                 if let Some(own) = own_node {
-                    leaving.outlook.add_stuck_pods(own, &pods, Timestamp::now());
+                    let now = Timestamp::now();
+                    leaving.outlook.add_stuck_pods(own, &pods, now);
+                    leaving
+                        .outlook
+                        .add_broken_budgets(own, &pods, around.budgets, now);
                 }
 
                 // Read all pods of the cluster only when the first pod has to move.

@@ -40,6 +40,7 @@ pub mod kubelet_setup;
 pub mod kubespray_variables;
 pub mod leaving_pods;
 pub mod live_objects;
+pub mod local_images;
 pub mod machine;
 pub mod machine_readings;
 pub mod manifests;

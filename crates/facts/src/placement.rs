@@ -157,6 +157,17 @@ impl<'a> PodPlacement<'a> {
         stranded
     }
 
+    /// Returns the nodes other than its own on which the pod may run, if they have room.
+    pub fn list_other_nodes(&self, pod: &Pod) -> impl Iterator<Item = &Node> {
+        let nodes = self.nodes.values().map(|candidate| candidate.node);
+        nodes.filter(move |node| {
+            pod.spec.as_ref().is_some_and(|spec| {
+                spec.node_name.as_deref() != Some(node::name(node))
+                    && self.find_mismatch(pod, spec, node).is_none()
+            })
+        })
+    }
+
     /// Returns why the pod can't run on this node whatever else runs there, or `None` if it can.
     fn find_mismatch(&self, pod: &Pod, spec: &PodSpec, node: &Node) -> Option<&'static str> {
         if !self

@@ -7,6 +7,7 @@ use kopsrun_facts::api_extensions::list_webhooks;
 use kopsrun_facts::data_copies::ApplicationData;
 use kopsrun_facts::kubeadm_add_ons::AddOnState;
 use kopsrun_facts::leaving_pods::{FragilePods, LeavingPods, PodSurroundings};
+use kopsrun_facts::local_images::{find_missing_image, list_local_images};
 use kopsrun_facts::node;
 use kopsrun_facts::pod_census::PodCensus;
 use kopsrun_facts::volumes::ClaimedVolumes;
@@ -22,6 +23,8 @@ pub(super) struct AdmissionTrials {
     whole_pods: RefCell<BTreeMap<String, Pod>>,
     permits: Semaphore,
     webhooks: OnceCell<Vec<serde_json::Value>>,
+    /// Read only if a pod never pulls its image.
+    places: OnceCell<(Vec<Node>, ClaimedVolumes)>,
 }
 
 impl Default for AdmissionTrials {
@@ -30,6 +33,7 @@ impl Default for AdmissionTrials {
             whole_pods: RefCell::default(),
             permits: Semaphore::new(admission::AT_ONCE),
             webhooks: OnceCell::new(),
+            places: OnceCell::new(),
         }
     }
 }
@@ -185,6 +189,18 @@ impl ClusterState {
                 .get_or_try_init(|| list_webhooks(kube))
                 .await?;
             let _permit = trials.permits.acquire().await;
+            if !list_local_images(&pod).is_empty() {
+                let read = async || {
+                    Ok::<_, OperationError>((
+                        kube.nodes().await?,
+                        ClaimedVolumes::read(kube).await?,
+                    ))
+                };
+                let (nodes, volumes) = trials.places.get_or_try_init(read).await?;
+                if let Some(image) = find_missing_image(kube, &pod, nodes, volumes).await? {
+                    return Ok(Some(AdmissionFault::MissingImage { image }));
+                }
+            }
             admission::find_fault(kube, &pod, webhooks).await
         })
         .map(Option::as_ref)

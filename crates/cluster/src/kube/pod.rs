@@ -4,7 +4,7 @@ use super::list::{ListItem, MAX_STREAM_BYTES};
 use super::{KubeClient, KubeError, Redact, Tenant, WrittenBy, ignore_missing, none_if_missing};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Pod;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, Time};
 use kube::api::{Api, DeleteParams, EvictParams, ListParams, WatchParams};
 use kube::core::{ResourceExt, Selector, SelectorExt};
 use serde::{Deserialize, Serialize};
@@ -36,8 +36,11 @@ pub struct DisruptionBudget {
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct BudgetSpec {
     pub selector: Option<LabelSelector>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unhealthy_pod_eviction_policy: Option<String>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -47,6 +50,15 @@ pub struct BudgetStatus {
     pub current_healthy: i32,
     pub desired_healthy: i32,
     pub expected_pods: i32,
+    /// Kubernetes has only one, `DisruptionAllowed`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<BudgetCondition>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BudgetCondition {
+    pub last_transition_time: Option<Time>,
 }
 
 impl Redact for DisruptionBudget {

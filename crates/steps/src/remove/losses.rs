@@ -137,7 +137,8 @@ impl NodeLosses {
         if survey.evict.is_empty() {
             return Ok(losses);
         }
-        if let Some(own) = nodes.iter().find(|one| node::name(one) == name) {
+        let own = nodes.iter().find(|one| node::name(one) == name);
+        if let Some(own) = own {
             losses.outlook.add_stuck_pods(own, &evicted, state.now());
         }
         if let Some(only) = drain::find_only_node(nodes)
@@ -149,9 +150,13 @@ impl NodeLosses {
                 pods: &evicted,
                 stranded: &losses.stranded,
             };
-            losses
-                .outlook
-                .add_node(&evictions, state.budgets()?, census);
+            let budgets = state.budgets()?;
+            losses.outlook.add_node(&evictions, budgets, census);
+            if let Some(own) = own {
+                losses
+                    .outlook
+                    .add_broken_budgets(own, &evicted, budgets, state.now());
+            }
         }
         Ok(losses)
     }
