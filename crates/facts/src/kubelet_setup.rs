@@ -24,6 +24,7 @@ kubeadm version -o short 2>/dev/null | sed 's/^/kubeadm-version /'
 toml=/etc/containerd/config.toml
 ! grep -qs '^ *\[plugins' $toml || grep -qE '^ *version *= *[2-9]' $toml || echo containerd-format-1
 ! grep -qsE '^ *(systemd_cgroup|disable_cgroup) *= *true|^ *runtime_type *=.*io.containerd.(runc.v1|runtime.v1.linux)|^ *snapshotter *=.*aufs' $toml || echo containerd-removed
+! grep -qsE '^ *disabled_plugins *=.*"(io.containerd.grpc.v1.)?cri"' $toml || echo containerd-without-cri
 exit 0"#;
 
 /// The settings of a machine around its kubelet. Flags are without dashes and without values.
@@ -52,6 +53,9 @@ pub struct KubeletSetup {
     pub has_selinux: bool,
     pub has_containerd_format_1: bool,
     pub has_removed_containerd_settings: bool,
+    /// True if containerd's file turns off the interface for kubelets, as that of Docker's package does.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disables_cri: bool,
 }
 
 impl KubeletSetup {
@@ -89,6 +93,7 @@ impl KubeletSetup {
             has_selinux: has("selinux"),
             has_containerd_format_1: has("containerd-format-1"),
             has_removed_containerd_settings: has("containerd-removed"),
+            disables_cri: has("containerd-without-cri"),
         })
     }
 }

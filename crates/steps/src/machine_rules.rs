@@ -3,6 +3,7 @@
 //! module does no I/O.
 
 use kopsrun_cluster::ReleaseVersion;
+use kopsrun_cluster::machine::{ComponentKind, MachineModel};
 use kopsrun_facts::new_machine::accepts_cgroup_v1;
 use kopsrun_step_engine::OperationError;
 use serde_json::Value as Json;
@@ -276,6 +277,31 @@ pub fn apply(
                 .hints(problems),
         )
     }
+}
+
+/// Refuses a kubelet of this `minor` version that has got a removed flag since its start.
+pub fn check_next_flags(
+    host: &str,
+    machine: &MachineModel,
+    minor: u32,
+) -> Result<(), OperationError> {
+    let Some(kubelet) = machine.component(ComponentKind::Kubelet) else {
+        return Ok(());
+    };
+    let running = kubelet.current_config();
+    let is_new = |flag: &&str| kubelet.config.flag(flag).is_some() && running.flag(flag).is_none();
+
+    for (since, flags) in REMOVED_FLAGS.iter().filter(|(since, _)| *since <= minor) {
+        if let Some(flag) = flags.split(' ').find(is_new) {
+            let files = kubelet.files.iter();
+            let files = files.filter(|(_, text)| text.contains(&format!("--{flag}")));
+            return Err(OperationError::new(format!(
+                "the kubelet on {host} would not start again: its settings have --{flag}, which 1.{since} has removed"
+            ))
+            .hints(files.map(|(path, _)| format!("remove it from {path}"))));
+        }
+    }
+    Ok(())
 }
 
 /// Returns true if kubeadm ignores errors of its preflight check `check`. `ignored` is the text of

@@ -4,8 +4,10 @@ use futures::future::{join_all, try_join_all};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel, ProcessSignal};
 use kopsrun_facts::control_plane::{find_unstable, list_stopped, why_not_serving};
+use kopsrun_facts::host::read_unit_log;
 use kopsrun_facts::machine::read_machine;
 use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::hint::{OperatorHint, quote_value, suggest_command};
 use kopsrun_step_engine::tagged_playbook::vars;
 use kopsrun_step_engine::{OperationError, RunContext, WaitControl};
 use serde_json::json;
@@ -206,4 +208,24 @@ pub async fn start_control_planes(
         .iter()
         .map(|host| wait_until_stable(site, host, STABLE_LIMIT, wait));
     try_join_all(waits).await.map(drop)
+}
+
+/// Adds hints to the failure: the last matching line of the unit's log, and how to read that log.
+pub async fn add_unit_log(
+    mut failure: OperationError,
+    remote: &RemoteHost,
+    unit: &str,
+    is_wanted: impl Fn(&str) -> bool,
+) -> OperationError {
+    let log = read_unit_log(remote, unit).await;
+    let line = log.iter().find(|line| !line.is_empty() && is_wanted(line));
+    failure
+        .hints
+        .extend(line.map(|line| OperatorHint::from(format!("{unit} says: {line}"))));
+    failure.hint(
+        suggest_command("check its log", "kopsrun exec")
+            .value(&remote.name)
+            .words("-b -m command -a")
+            .value(&format!("journalctl -u {} -n 50", quote_value(unit))),
+    )
 }

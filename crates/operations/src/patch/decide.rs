@@ -3,10 +3,12 @@
 use super::advisory::{self, ScannerFinding};
 use super::system_change::SystemChange;
 use super::{COMMAND, PatchFindings, PatchOptions, RebootPolicy, packages, pending, report};
-use kopsrun_cluster::ObservedMember;
-use kopsrun_cluster::machine::KernelState;
+use kopsrun_cluster::kube::kubelet_version;
+use kopsrun_cluster::machine::{ComponentKind, KernelState};
+use kopsrun_cluster::{ObservedMember, ReleaseVersion};
 use kopsrun_facts::etcd::host_members;
 use kopsrun_facts::system_packages::SystemState;
+use kopsrun_facts::template::container_runtime::ContainerRuntime;
 use kopsrun_facts::{machine, node};
 use kopsrun_state::{ClusterHost, ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
@@ -15,7 +17,7 @@ use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationError, PlanImpact, RunContext, groups};
 use kopsrun_steps::drain::DrainSettings;
 use kopsrun_steps::rolling::{self, RollingContext, RollingOptions, RollingTarget};
-use kopsrun_steps::{maintenance_cordon, readiness};
+use kopsrun_steps::{machine_rules, maintenance_cordon, readiness};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -321,7 +323,7 @@ impl ClusterPatch<'_> {
             .targets
             .iter()
             .map(|target| self.state.host(&target.host));
-        collect_all(hosts.map(check_boot))?;
+        collect_all(hosts.map(|host| check_boot(self.site, host, self.state)))?;
 
         let own_boot = own_boot?;
         let is_controller = |target: &&RollingTarget| {
@@ -403,12 +405,43 @@ impl ClusterPatch<'_> {
 }
 
 /// Refuses a host on which a component wouldn't start after a reboot.
-fn check_boot(host: ClusterHost<'_>) -> PlanResult<()> {
+fn check_boot(site: &ClusterSite, host: ClusterHost<'_>, state: &ClusterState) -> PlanResult<()> {
     let model = host.machine()?;
     PlanChecks::default()
         .and(&machine::check_start_at_boot(host.name, model))
         .and(&check_swap(host))
+        .and(&check_kubelet(site, host, state))
         .finish()
+}
+
+/// Refuses settings that were changed since the kubelet's start, and that it can't start with.
+fn check_kubelet(
+    site: &ClusterSite,
+    host: ClusterHost<'_>,
+    state: &ClusterState,
+) -> PlanResult<()> {
+    let model = host.machine()?;
+    if model.component(ComponentKind::Kubelet).is_none() {
+        return Ok(());
+    }
+    let Some(node) = state.find_node(site, state.nodes()?, host.name) else {
+        return Ok(());
+    };
+
+    if let Some(version) = ReleaseVersion::parse(kubelet_version(node).use_for_this_node_only()) {
+        machine_rules::check_next_flags(host.name, model, version.minor)?;
+    }
+    if ContainerRuntime::of_node(node) != Some(ContainerRuntime::Containerd)
+        || !host.kubelet_setup()?.disables_cri
+    {
+        return Ok(());
+    }
+    Err(OperationError::new(format!(
+        "after a reboot, containerd on {} would not serve the kubelet",
+        host.name
+    ))
+    .hint("remove cri from disabled_plugins in /etc/containerd/config.toml, and compare that file with another node's")
+    .into())
 }
 
 fn check_swap(host: ClusterHost<'_>) -> PlanResult<()> {

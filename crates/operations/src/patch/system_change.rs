@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::common_cause::shorten_list;
 use kopsrun_cluster::kube::system_info;
+use kopsrun_cluster::machine::layout::KUBELET_UNIT;
 use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::etcd::host_members;
 use kopsrun_facts::etcd::status;
@@ -17,15 +18,18 @@ use kopsrun_journal::{EventSink, RecordedRun};
 use kopsrun_safe_types::foreign::JoinName;
 use kopsrun_step_engine::fan_out::join_hosts;
 use kopsrun_step_engine::groups::FEW_WORKERS;
+use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::{OperationError, RunContext};
 use kopsrun_steps::rolling::{
     ChangeResult, NodeAvailability, NodeChange, RollingContext, RollingTarget,
 };
+use kopsrun_steps::supervise::add_unit_log;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+const UNHEALTHY_MEMBER: &str = "its etcd member isn't healthy";
 const PAUSE: Duration = Duration::from_millis(500);
 /// The time limit for an answer during a reboot: a connection to a machine that went down may hang.
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
@@ -169,7 +173,7 @@ impl SystemChange {
         }
 
         let boot_id = packages.remote.read_kernel().await?.boot_id;
-        wait(rollout, host, async || {
+        let waited = wait(rollout, host, async || {
             if is_member
                 && !host_members::find_member(
                     &rollout.cx.site,
@@ -178,7 +182,7 @@ impl SystemChange {
                 )
                 .is_some_and(ObservedMember::healthy)
             {
-                return Err(OperationError::new("its etcd member isn't healthy"));
+                return Err(OperationError::new(UNHEALTHY_MEMBER));
             }
             // Until the kubelet reports the new boot ID, the Ready condition is from before the
             // reboot.
@@ -193,8 +197,17 @@ impl SystemChange {
                     "its kubelet has not reported the current boot ID yet",
                 ))
             }
-        })
-        .await
+        });
+        let Err(why) = waited.await else {
+            return Ok(());
+        };
+
+        let failure = OperationError::new(format!("{host} is up, but not in service {why}"));
+        if why.ends_with(UNHEALTHY_MEMBER) {
+            return Err(failure.hint(suggest_command("check etcd", "kopsrun status")));
+        }
+        let is_error = |line: &str| line.starts_with('E');
+        Err(add_unit_log(failure, &packages.remote, KUBELET_UNIT, is_error).await)
     }
 
     /// Reads every host again and writes the final report, which shows the actual state and not the
@@ -281,23 +294,22 @@ async fn reboot(
         }
     })
     .await
+    .map_err(|why| {
+        OperationError::new(format!("{} isn't back {why}", remote.name))
+            .hint("check its console; no further node will be patched")
+    })
 }
 
 /// Waits until `is_back` succeeds, for at most the ready timeout. The wait can't be interrupted.
+/// The error is the end of a sentence, with that time and the last cause.
 async fn wait<F: Future<Output = Result<(), OperationError>>>(
     rollout: &RollingContext,
     host: &str,
     is_back: impl Fn() -> F,
-) -> Result<(), OperationError> {
+) -> Result<(), String> {
     let limit = rollout.options.ready_timeout.0;
     let probe = || async { Ok(is_back().await.map_err(|why| why.message)) };
-    let on_timeout = |why| {
-        OperationError::new(format!(
-            "{host} isn't back after {} s: {why}",
-            limit.as_secs()
-        ))
-        .hint("check its console; no further node will be patched")
-    };
+    let on_timeout = |why| OperationError::new(format!("after {} s: {why}", limit.as_secs()));
     rollout
         .cx
         .wait()
@@ -310,6 +322,7 @@ async fn wait<F: Future<Output = Result<(), OperationError>>>(
             on_timeout,
         )
         .await
+        .map_err(|why| why.message)
 }
 
 impl NodeChange for SystemChange {

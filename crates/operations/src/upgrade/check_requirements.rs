@@ -292,6 +292,11 @@ fn describe_machine(
         .and(&allows_cgroup_v1)
         .finish()?;
 
+    // kubespray writes all flags again.
+    if !matches!(target.provisioner, NodeProvisioner::Kubespray(_)) {
+        machine_rules::check_next_flags(host.name, host.machine()?, target.before.minor)?;
+    }
+
     let setup = setup?;
     let node = state.find_node(site, state.nodes()?, host.name);
     let info = node.and_then(|node| system_info(node).use_for_this_node_only());

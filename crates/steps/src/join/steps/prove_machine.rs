@@ -2,12 +2,10 @@
 //! before any node or etcd member is removed.
 
 use crate::join::join_context::{JoinContext, NewNode};
-use kopsrun_cluster::RemoteHost;
+use crate::supervise::add_unit_log;
 use kopsrun_cluster::machine::{ComponentKind, ProcessSelector};
-use kopsrun_facts::host::read_unit_log;
 use kopsrun_facts::machine::read_machine;
 use kopsrun_step_engine::OperationError;
-use kopsrun_step_engine::hint::{OperatorHint, quote_value, suggest_command};
 use serde_json::json;
 
 /// The file that marks a machine that has passed these checks, until it is a node or reboots.
@@ -28,7 +26,7 @@ impl JoinContext {
                     "{unit} doesn't start on {} with the settings of {}",
                     new_node.host, self.peer.host
                 ));
-                return Err(add_log(failure, remote, unit, |_| true).await);
+                return Err(add_unit_log(failure, remote, unit, |_| true).await);
             }
         }
         Ok(())
@@ -86,31 +84,11 @@ impl JoinContext {
         };
         Err(match self.peer.units.first() {
             Some(unit) if why.message.contains("runtime") => {
-                add_log(failure, remote, unit, is_about_cri).await
+                add_unit_log(failure, remote, unit, is_about_cri).await
             }
             _ => failure
 .hint(format!("the kubelet's flags and settings are copied from {} in each run: if the fault is in them, correct it there", self.peer.host))
 .hint(format!("correct anything else on {host}")),
         })
     }
-}
-
-/// Adds hints to the failure: the last matching line of the unit's log, and how to read that log.
-async fn add_log(
-    mut failure: OperationError,
-    remote: &RemoteHost,
-    unit: &str,
-    is_wanted: impl Fn(&str) -> bool,
-) -> OperationError {
-    let log = read_unit_log(remote, unit).await;
-    let line = log.iter().find(|line| !line.is_empty() && is_wanted(line));
-    failure
-        .hints
-        .extend(line.map(|line| OperatorHint::from(format!("{unit} says: {line}"))));
-    failure.hint(
-        suggest_command("check its log", "kopsrun exec")
-            .value(&remote.name)
-            .words("-b -m command -a")
-            .value(&format!("journalctl -u {} -n 50", quote_value(unit))),
-    )
 }
