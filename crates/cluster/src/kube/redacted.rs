@@ -6,8 +6,8 @@
 
 use super::CORDON;
 use k8s_openapi::api::core::v1::{
-    Container, Node, NodeStatus, PersistentVolume, PersistentVolumeSpec, PersistentVolumeStatus,
-    Pod, PodCondition, PodSpec, PodStatus, Volume,
+    Container, ContainerStatus, Node, NodeStatus, PersistentVolume, PersistentVolumeSpec,
+    PersistentVolumeStatus, Pod, PodCondition, PodSpec, PodStatus, Volume,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
@@ -137,6 +137,7 @@ impl Redact for Pod {
         let status = self.status.map(|status| PodStatus {
             phase: status.phase,
             conditions: status.conditions.redact(),
+            container_statuses: status.container_statuses.and_then(keep_crashes),
             ..PodStatus::default()
         });
         Self {
@@ -145,6 +146,20 @@ impl Redact for Pod {
             status,
         }
     }
+}
+
+/// Returns only how often each container that is not ready was restarted, or `None` if none was.
+fn keep_crashes(statuses: Vec<ContainerStatus>) -> Option<Vec<ContainerStatus>> {
+    let crashed = statuses
+        .into_iter()
+        .filter(|one| !one.ready && one.restart_count > 0);
+    let counts: Vec<_> = crashed
+        .map(|one| ContainerStatus {
+            restart_count: one.restart_count,
+            ..ContainerStatus::default()
+        })
+        .collect();
+    (!counts.is_empty()).then_some(counts)
 }
 
 impl Redact for Container {
