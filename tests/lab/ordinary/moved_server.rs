@@ -3,6 +3,7 @@
 use crate::cluster_check::ClusterCheck;
 use crate::machines::TestLab;
 use crate::machines::kubernetes::OLD;
+use crate::workloads::expire_certificates;
 
 const RECOVER: [&str; 3] = ["recover", "--yes", "--accept-new-host-key=node1"];
 
@@ -71,4 +72,40 @@ fn the_only_control_plane_node_takes_its_cluster_to_a_new_address() {
     );
     lab.kopsrun(&RECOVER).says(0, &["serves at 10.99.0.11"]);
     ClusterCheck::of(&lab, &["node1"], &["node1", "node4"]).assert_healthy("two moves");
+}
+
+#[test]
+#[ignore = "make test-long"]
+fn a_cluster_that_was_off_for_a_year_starts_at_a_new_address() {
+    let hosts = ["node1", "node4"];
+    let lab = TestLab::with("movedlate", &format!("packages-{OLD}"), &hosts);
+    let leaves = [
+        "etc/kubernetes/pki/*.crt",
+        "etc/kubernetes/pki/etcd/*.crt",
+        "etc/kubernetes/*.conf",
+        "var/lib/kubelet/pki/kubelet-client-2*",
+    ];
+    for host in hosts {
+        expire_certificates(&lab, "node1", host, &leaves);
+    }
+    lab.change_address("node1", 11, 91);
+    lab.sh(
+        "node1",
+        "pkill -KILL -x etcd; pkill -KILL -x kube-apiserver",
+    );
+    for host in hosts {
+        lab.sh(host, "systemctl restart kubelet");
+    }
+
+    lab.kopsrun(&RECOVER).says(0, &["2 of 2 nodes are Ready"]);
+
+    let kubectl = "kubectl --kubeconfig /etc/kubernetes/admin.conf";
+    lab.sh(
+        "node1",
+        &format!("{kubectl} rollout restart -n kube-system deployment/coredns"),
+    );
+    lab.sh(
+        "node1",
+        &format!("{kubectl} rollout status -n kube-system deployment/coredns --timeout=90s"),
+    );
 }

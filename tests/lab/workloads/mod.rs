@@ -120,20 +120,29 @@ pub fn wait_for_replicas(cluster: &KubeCluster, workload: &str, count: &str) {
 pub fn expire_certificates(lab: &TestLab, signer: &str, host: &str, files: &[&str]) {
     let (ca, from, root) = (lab.home().join("ca"), lab.disk(signer), lab.disk(host));
     fs::create_dir_all(&ca).expect("a directory");
-    for (name, path) in [
-        ("ca.crt", "etc/kubernetes/ssl/ca.crt"),
-        ("ca.key", "etc/kubernetes/ssl/ca.key"),
+    let (pki, etcd) = if from.join("etc/ssl/etcd/ssl").exists() {
         (
-            "front-proxy-ca.crt",
-            "etc/kubernetes/ssl/front-proxy-ca.crt",
-        ),
+            "etc/kubernetes/ssl",
+            ["etc/ssl/etcd/ssl/ca.pem", "etc/ssl/etcd/ssl/ca-key.pem"],
+        )
+    } else {
         (
-            "front-proxy-ca.key",
-            "etc/kubernetes/ssl/front-proxy-ca.key",
-        ),
-        ("etcd-ca.crt", "etc/ssl/etcd/ssl/ca.pem"),
-        ("etcd-ca.key", "etc/ssl/etcd/ssl/ca-key.pem"),
+            "etc/kubernetes/pki",
+            [
+                "etc/kubernetes/pki/etcd/ca.crt",
+                "etc/kubernetes/pki/etcd/ca.key",
+            ],
+        )
+    };
+    for name in [
+        "ca.crt",
+        "ca.key",
+        "front-proxy-ca.crt",
+        "front-proxy-ca.key",
     ] {
+        fs::copy(from.join(pki).join(name), ca.join(name)).expect(name);
+    }
+    for (path, name) in etcd.iter().zip(["etcd-ca.crt", "etcd-ca.key"]) {
         fs::copy(from.join(path), ca.join(name)).expect(path);
     }
     let files = String::from_iter(
