@@ -279,6 +279,12 @@ impl LinkError {
         }
     }
 
+    /// Returns true if something other than a working sshd has the port, on the host or on its
+    /// bastion. A login is tried for seconds before that is known.
+    pub fn is_without_sshd(&self) -> bool {
+        matches!(self.without_bastion(), Self::NotSsh { .. })
+    }
+
     /// Something was under way on the host when the connection went.
     pub fn is_lost(&self) -> bool {
         matches!(self, Self::Lost { .. })

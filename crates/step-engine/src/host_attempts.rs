@@ -71,11 +71,12 @@ impl DownHosts {
         lock(&self.0).as_ref()?.get(host).cloned()
     }
 
-    /// Records `host` if `error` means that it is down. Other failures are not recorded: they are
-    /// quick, and the operator may resolve them, for example by accepting an unknown host key.
+    /// Records `host` if `error` means that it is down, or closes each connection. Other failures are
+    /// not recorded: they are quick, and the operator may resolve them, for example by accepting an
+    /// unknown host key.
     pub(super) fn note(&self, host: &str, error: &LinkError) {
         if let Some(hosts) = lock(&self.0).as_mut()
-            && error.is_down()
+            && (error.is_down() || error.is_without_sshd())
         {
             hosts
                 .entry(host.to_owned())
@@ -87,6 +88,21 @@ impl DownHosts {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_host_that_closes_each_connection_is_tried_once() {
+        let error = LinkError::NotSsh {
+            host: "a".to_owned(),
+            address: "10.0.0.1:22".to_owned(),
+            reason: "closed".to_owned(),
+        };
+        let down = DownHosts::default();
+        down.remember();
+
+        down.note("a", &error);
+
+        assert_eq!(down.find("a"), Some(error));
+    }
 
     #[test]
     fn a_host_that_was_down_for_the_plan_is_tried_again_by_the_steps() {
