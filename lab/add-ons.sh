@@ -25,6 +25,16 @@ build_whereabouts() {
   go get -tool "github.com/k8snetworkplumbingwg/whereabouts/cmd@$1" && go_build "" tool && mv bin/cmd bin/whereabouts
 }
 
+# It can enforce NetworkPolicies beside any other network add-on.
+KUBE_ROUTER=v2.12.1
+
+fetch_kube_router() {
+  build_once kube_router $KUBE_ROUTER
+  echo "$BUILT/kube_router-$KUBE_ROUTER/kube-router"
+}
+
+build_kube_router() { go get -tool "github.com/cloudnativelabs/kube-router/v2/cmd/kube-router@$1" && go_build "" tool; }
+
 # --- more images for empty machines (empty.sh)
 
 METALLB=v0.15.2

@@ -1,6 +1,7 @@
 //! Clusters and inventories as people have them. Needs root and the lab.
 
 mod balanced;
+mod default_deny;
 pub mod guide;
 pub mod jobs;
 mod loopback_members;
@@ -9,6 +10,7 @@ mod network_add_on;
 mod old_versions;
 mod policies;
 mod public_addresses;
+mod sleeping_faults;
 mod small_clusters;
 
 use crate::machines::FinishedCommand;
