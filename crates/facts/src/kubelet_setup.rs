@@ -1,17 +1,20 @@
 //! The settings of a machine that decide whether a newer kubelet starts there.
 
 use crate::new_machine::READ_CGROUPS;
+use kopsrun_cluster::machine::layout::BOOTSTRAP_KUBECONFIG;
 use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
 use kopsrun_cluster::{ReleaseVersion, RemoteHost, quote};
 use kopsrun_safe_types::foreign::HostPath;
 use kopsrun_step_engine::OperationError;
+use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::tagged_playbook::APT_FUNCTIONS;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// A shell script that prints one line for each finding. `$settings` holds the paths of the
-/// kubelet's configuration. It lists the flags that kubeadm has written, and the other flags that
-/// the next kubelet gets, without their values, which may be secret.
+/// kubelet's configuration, and `$kubeconfig` and `$bootstrap` those of its kubeconfigs.
+/// It lists the flags that kubeadm has written, and the other flags that the next kubelet gets,
+/// without their values, which may be secret.
 const READ: &str = r#"grep -qsrE '^[^#]*failCgroupV1"?: *false' ${settings:-/var/lib/kubelet/config.yaml} && echo cgroup-v1-allowed
 [ ! -e /sys/fs/selinux/enforce ] || echo selinux
 names() { grep -v '^ *#' | grep -oE '(^|[^A-Za-z0-9_-])--[a-z0-9_-]+' | tr _ - | sed "s/^[^-]*--/$1 /"; }
@@ -25,6 +28,8 @@ toml=/etc/containerd/config.toml
 ! grep -qs '^ *\[plugins' $toml || grep -qE '^ *version *= *[2-9]' $toml || echo containerd-format-1
 ! grep -qsE '^ *(systemd_cgroup|disable_cgroup) *= *true|^ *runtime_type *=.*io.containerd.(runc.v1|runtime.v1.linux)|^ *snapshotter *=.*aufs' $toml || echo containerd-removed
 ! grep -qsE '^ *disabled_plugins *=.*"(io.containerd.grpc.v1.)?cri"' $toml || echo containerd-without-cri
+client=$(sed -n 's/^ *client-certificate: *\//\//p' "$kubeconfig" 2>/dev/null | head -n 1)
+[ -z "$client" ] || [ -e "$bootstrap" ] || grep -qs 'BEGIN CERTIFICATE' "$client" || echo "lost-certificate $client"
 exit 0"#;
 
 /// The settings of a machine around its kubelet. Flags are without dashes and without values.
@@ -56,6 +61,9 @@ pub struct KubeletSetup {
     /// True if containerd's file turns off the interface for kubelets, as that of Docker's package does.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disables_cri: bool,
+    /// The path of the kubelet's client certificate, if that is gone and can't be bootstrapped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_certificate: Option<String>,
 }
 
 impl KubeletSetup {
@@ -71,7 +79,10 @@ impl KubeletSetup {
             .filter(|path| HostPath::new(path).is_some());
         let settings = quote(&paths.collect::<Vec<_>>().join(" "));
 
-        let script = format!("{APT_FUNCTIONS}\nsettings={settings}; {READ_CGROUPS}\n{READ}");
+        let kubeconfig = quote(&machine.kubelet_kubeconfig());
+        let script = format!(
+            "{APT_FUNCTIONS}\nsettings={settings} kubeconfig={kubeconfig} bootstrap={BOOTSTRAP_KUBECONFIG}; {READ_CGROUPS}\n{READ}"
+        );
         let output = remote.script(&script).await?;
         let has = |finding: &str| output.lines().any(|line| line == finding);
         let list_after = |word: &str| -> BTreeSet<String> {
@@ -94,6 +105,19 @@ impl KubeletSetup {
             has_containerd_format_1: has("containerd-format-1"),
             has_removed_containerd_settings: has("containerd-removed"),
             disables_cri: has("containerd-without-cri"),
+            lost_certificate: list_after("lost-certificate ").pop_first(),
         })
+    }
+
+    /// Refuses a kubelet that has its client certificate only in memory.
+    pub fn require_certificate(&self, host: &str) -> Result<(), OperationError> {
+        let Some(path) = &self.lost_certificate else {
+            return Ok(());
+        };
+        let join = suggest_command("join it again", "kopsrun replace-node").value(host);
+        Err(OperationError::new(format!(
+            "the kubelet on {host} would not start again: {path:.200} has no certificate"
+        ))
+        .hint(join.words("--in-place")))
     }
 }

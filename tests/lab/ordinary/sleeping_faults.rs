@@ -81,6 +81,12 @@ fn a_node_that_would_not_start_is_refused(cluster: &KubeCluster) {
     run(cluster, &format!("{REBOOT} {QUICKLY}")).says(5, &["disabled_plugins"]);
     lab.sh("node5", &format!("mv {settings}.good {settings}"));
 
+    lab.sh("node5", "rm /var/lib/kubelet/pki/kubelet-client-*");
+    let lost = "kubelet-client-current.pem has no certificate";
+    run(cluster, &format!("upgrade --to {NEW} {QUICKLY}")).says(5, &[lost]);
+    run(cluster, &format!("{REBOOT} {QUICKLY}")).says(5, &[lost, "replace-node node5 --in-place"]);
+    run(cluster, "replace-node node5 --in-place --yes").says(0, &[]);
+
     // No table knows this flag.
     lab.sh(
         "node5",

@@ -431,8 +431,9 @@ fn check_kubelet(
     if let Some(version) = ReleaseVersion::parse(kubelet_version(node).use_for_this_node_only()) {
         machine_rules::check_next_flags(host.name, model, version.minor)?;
     }
-    if ContainerRuntime::of_node(node) != Some(ContainerRuntime::Containerd)
-        || !host.kubelet_setup()?.disables_cri
+    let setup = host.kubelet_setup()?;
+    setup.require_certificate(host.name)?;
+    if ContainerRuntime::of_node(node) != Some(ContainerRuntime::Containerd) || !setup.disables_cri
     {
         return Ok(());
     }

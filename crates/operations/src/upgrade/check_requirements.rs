@@ -298,6 +298,7 @@ fn describe_machine(
     }
 
     let setup = setup?;
+    setup.require_certificate(host.name)?;
     let node = state.find_node(site, state.nodes()?, host.name);
     let info = node.and_then(|node| system_info(node).use_for_this_node_only());
     let runtime = info.map(|info| info.container_runtime_version.as_str());
