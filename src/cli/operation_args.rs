@@ -486,7 +486,8 @@ impl RenderedVariables {
             InventoryLookups {
                 target: Arc::new(move |host| of_target.resolve_target(host, &pool)),
                 render: Arc::new(move |host, name| {
-                    Ok(variables.value(host, name)?.map(|value| value.to_json()))
+                    let value = variables.of_host(host)?.value(name)?;
+                    Ok(value.map(|value| value.to_json()))
                 }),
                 escalate: Arc::new(move |host| {
                     let target = of_become.resolve_target(host, &become_pool)?;
@@ -514,9 +515,10 @@ impl RenderedVariables {
         pool: &ConnectionPool,
         preferred: &dyn Fn(&str) -> Option<String>,
     ) -> Result<ConnectionTarget, OperationError> {
+        let own = self.of_host(host)?;
         let failure = OnceLock::new();
         let variable = |name: &str| {
-            let text = preferred(name).map_or_else(|| self.text(host, name), |text| Ok(Some(text)));
+            let text = preferred(name).map_or_else(|| own.text(name), |text| Ok(Some(text)));
             text.map_err(|why| failure.set(why)).ok()?
         };
         let target = ConnectionTarget::resolve(host, &variable, pool.settings());
@@ -524,45 +526,39 @@ impl RenderedVariables {
         Ok(target?)
     }
 
-    fn text(&self, host: &str, name: &str) -> Result<Option<String>, OperationError> {
-        Ok(match self.value(host, name)? {
-            None if name == "ansible_connection" => self.connection.clone(),
-            value => value.map(|value| value.to_text()),
+    /// Merges the variables of `host`, which takes much longer than to look one up.
+    fn of_host<'a>(&'a self, host: &'a str) -> Result<RenderedHost<'a>, OperationError> {
+        let vars = self.inventory.vars(host).map_err(|fault| {
+            OperationError::new(format!(
+                "{host}: its variables can't be read: {}",
+                fault.message
+            ))
+            .hint(FIX_INVENTORY)
+        })?;
+        Ok(RenderedHost {
+            name: host,
+            templar: self.make_templar(vars),
+            connection: self.connection.as_deref(),
         })
-    }
-
-    fn value(&self, host: &str, name: &str) -> Result<Option<Value>, OperationError> {
-        let vars = self.inventory.vars(host).map_err(|fault| fault.message);
-        vars.and_then(|vars| self.render(vars, name))
-            .map_err(|why| {
-                OperationError::new(format!(
-                    "{host}: the variable {name} can't be rendered: {why}"
-                ))
-                .hint(
-                    "fix it in the inventory (this command can't use facts or playbook variables)",
-                )
-            })
     }
 
     /// Renders a variable of the group `all`. Returns `None` if it is not defined.
     fn of_all(&self, name: &str) -> Result<Option<Value>, CliFailure> {
-        self.render(self.inventory.group_vars("all")?, name)
+        self.make_templar(self.inventory.group_vars("all")?)
+            .variable(name)
             .map_err(|why| {
                 let message = format!("the variable {name} can't be rendered: {why}");
                 CliFailure::new(ExitKind::Input, message)
             })
     }
 
-    fn render(&self, vars: InventoryVars, name: &str) -> Result<Option<Value>, String> {
+    fn make_templar(&self, vars: InventoryVars) -> Templar {
         let scope = InventoryHostVars {
             inventory: Arc::clone(&self.inventory),
             settings: Arc::clone(&self.settings),
             depth: 0,
         };
-        scope
-            .templar(vars)
-            .variable(name)
-            .map_err(|error| error.to_string())
+        scope.templar(vars)
     }
 
     /// Returns the privilege escalation to root on `host`. Returns `None` if the login user is
@@ -573,8 +569,9 @@ impl RenderedVariables {
         user: Option<&str>,
         typed: &BecomeSettings,
     ) -> Result<Option<host::BecomeUser>, OperationError> {
-        let login = match self.text(host, "ansible_user")? {
-            None => self.text(host, "ansible_ssh_user")?,
+        let own = self.of_host(host)?;
+        let login = match own.text("ansible_user")? {
+            None => own.text("ansible_ssh_user")?,
             named => named,
         };
         let login = login.as_deref().or(user);
@@ -582,7 +579,7 @@ impl RenderedVariables {
             return Ok(None);
         }
 
-        let wanted = self.value(host, "ansible_become")?;
+        let wanted = own.value("ansible_become")?;
         let wanted = wanted.is_some_and(|value| BecomeSettings::is_enabled_by(&value));
         if !typed.enabled && !wanted && login.is_none() {
             return Ok(None);
@@ -590,13 +587,42 @@ impl RenderedVariables {
 
         let variable = |name: &str| {
             let is_set = |value: &Value| !matches!(value, Value::None) && !Templar::is_omit(value);
-            let value = self.value(host, name)?.filter(is_set);
+            let value = own.value(name)?.filter(is_set);
             Ok::<_, OperationError>(value.map(|value| value.to_text()))
         };
         Ok(Some(host::BecomeUser {
             user: "root".to_owned(),
             ..typed.resolve_user(variable, |_| Ok(None))?
         }))
+    }
+}
+
+const FIX_INVENTORY: &str =
+    "fix it in the inventory (this command can't use facts or playbook variables)";
+
+/// The variables of one host, rendered on demand.
+struct RenderedHost<'a> {
+    name: &'a str,
+    templar: Templar,
+    connection: Option<&'a str>,
+}
+
+impl RenderedHost<'_> {
+    fn text(&self, name: &str) -> Result<Option<String>, OperationError> {
+        Ok(match self.value(name)? {
+            None if name == "ansible_connection" => self.connection.map(str::to_owned),
+            value => value.map(|value| value.to_text()),
+        })
+    }
+
+    fn value(&self, name: &str) -> Result<Option<Value>, OperationError> {
+        self.templar.variable(name).map_err(|why| {
+            let host = self.name;
+            OperationError::new(format!(
+                "{host}: the variable {name} can't be rendered: {why}"
+            ))
+            .hint(FIX_INVENTORY)
+        })
     }
 }
 

@@ -140,6 +140,18 @@ impl From<LinkError> for OperationError {
     }
 }
 
+/// Returns a function that calls `look_up` only once for each host.
+fn remember_by_host<T: Clone + Send + 'static>(
+    look_up: Arc<dyn Fn(&str) -> T + Send + Sync>,
+) -> Arc<dyn Fn(&str) -> T + Send + Sync> {
+    let known = Mutex::new(BTreeMap::new());
+    Arc::new(move |host| {
+        let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
+        let value = known.entry(host.to_owned());
+        value.or_insert_with(|| look_up(host)).clone()
+    })
+}
+
 impl ClusterSite {
     /// Resolves a path on the controller that a variable of `host` names. A relative path starts at
     /// the inventory's directory, and `~` at the home directory.
@@ -188,16 +200,9 @@ impl ClusterSite {
 
         // Every check looks up every host. Rendering the variables each time would delay the checks
         // that are waiting for an answer.
-        let resolve = Arc::clone(&self.target);
-        let targets = Mutex::new(BTreeMap::new());
-        let target = move |host: &str| {
-            let mut targets = targets.lock().unwrap_or_else(PoisonError::into_inner);
-            let target = targets.entry(host.to_owned());
-            target.or_insert_with(|| resolve(host)).clone()
-        };
-
         Self {
-            target: Arc::new(target),
+            target: remember_by_host(Arc::clone(&self.target)),
+            escalate: remember_by_host(Arc::clone(&self.escalate)),
             model_caches: Arc::new(caches.collect()),
             down,
             is_for_report: true,
