@@ -26,8 +26,7 @@ pub(super) fn decide(
     state: &ClusterState,
 ) -> PlanResult<RenewFindings> {
     require_signing_hosts(&cx.site)?;
-    let mut intent = find_intent(cx, options, state)?;
-    let plan = choose_certificates(&cx.site, &intent, state)?;
+    let (mut intent, plan) = choose_certificates(&cx.site, options, Some(cx), state)?;
 
     let members = list_members(&cx.site);
     let health = HealthBefore::check_health(&members, &plan.targets, state);
@@ -95,15 +94,7 @@ pub(crate) fn find_due_certificates(
     cx: Option<&RunContext>,
     state: &ClusterState,
 ) -> PlanResult<DueCertificates> {
-    let intent = match cx {
-        Some(cx) => find_intent(cx, options, state)?,
-        None => RenewIntent {
-            options: options.clone(),
-            begin: state.now(),
-            healthy_hosts: BTreeSet::new(),
-        },
-    };
-    let plan = choose_certificates(site, &intent, state)?;
+    let (_, plan) = choose_certificates(site, options, cx, state)?;
 
     // Skip a certificate that is short-lived or whose CA expires soon: it would be due again at
     // once.
@@ -138,50 +129,66 @@ fn require_signing_hosts(site: &ClusterSite) -> Result<(), OperationError> {
 }
 
 /// Returns the intent of this run or of the newest unfinished one, if it is recent and has the same
-/// options. Otherwise returns a new intent.
+/// options.
 fn find_intent(
     cx: &RunContext,
     options: &RenewOptions,
     state: &ClusterState,
-) -> PlanResult<RenewIntent> {
+) -> PlanResult<Option<RenewIntent>> {
     let run = cx.clone();
     let earlier = state.read_input(&["renewal_intent"], move |_| {
         let found = run.find_intent::<RenewIntent>(&[COMMAND], INTENT, |_| true)?;
         Ok(found.map(|(_, intent)| intent))
     })?;
 
+    Ok(earlier.clone().filter(|intent| {
+        intent.options == *options && state.now().duration_since(intent.begin) < MAX_RENEWAL_AGE
+    }))
+}
+
+/// Returns the second from which new certificates are valid. A later attempt knows them by it, so
+/// it is none of the times in `taken`.
+fn choose_begin(now: Timestamp, taken: &BTreeSet<Timestamp>) -> Timestamp {
+    let latest = now - facts::SKEW;
+    let mut begin = Timestamp::from_second(latest.as_second()).unwrap_or(latest);
+    while taken.contains(&begin) {
+        begin -= SignedDuration::from_secs(1);
+    }
+    begin
+}
+
+/// Chooses the certificates to renew. Earlier attempts are considered only if `cx` is given. Refuses
+/// if a selected host can't be read, or if a CA that has to sign has expired.
+fn choose_certificates(
+    site: &ClusterSite,
+    options: &RenewOptions,
+    cx: Option<&RunContext>,
+    state: &ClusterState,
+) -> PlanResult<(RenewIntent, RenewPlan)> {
+    let now = state.now();
     let options = RenewOptions {
         is_best_effort: false,
         ..options.clone()
     };
-    let earlier = earlier.clone().filter(|intent| {
-        intent.options == options && state.now().duration_since(intent.begin) < MAX_RENEWAL_AGE
+    let earlier = match cx {
+        Some(cx) => find_intent(cx, &options, state)?,
+        None => None,
+    };
+    let all = collect_certificates(site, &options, state)?;
+    let taken = all.leaves.iter().map(|leaf| leaf.issued.not_before);
+    let intent = earlier.unwrap_or_else(|| RenewIntent {
+        options,
+        begin: choose_begin(now, &taken.collect()),
+        healthy_hosts: BTreeSet::new(),
     });
 
-    let begin = state.now() - facts::SKEW;
-    Ok(earlier.unwrap_or(RenewIntent {
-        options,
-        begin: Timestamp::from_second(begin.as_second()).unwrap_or(begin),
-        healthy_hosts: BTreeSet::new(),
-    }))
-}
-
-/// Chooses the certificates to renew. Refuses if a selected host can't be read, or if a CA that has
-/// to sign has expired.
-fn choose_certificates(
-    site: &ClusterSite,
-    intent: &RenewIntent,
-    state: &ClusterState,
-) -> PlanResult<RenewPlan> {
-    let now = state.now();
-    let all = collect_certificates(site, &intent.options, state)?;
     let issuers = all.list_issuers();
 
-    let mut plan = facts::plan(all.leaves, &all.authorities, intent, now)?;
+    let mut plan = facts::plan(all.leaves, &all.authorities, &intent, now)?;
     plan.remaining.add_authorities(issuers, &all.trusted, now);
     plan.is_incomplete |= !all.damaged.is_empty();
     plan.notes.extend(all.damaged);
-    Ok(plan)
+    Ok((intent, plan))
 }
 
 /// Returns the failure to report for due certificates that kopsrun cannot renew, or `None` if there
@@ -247,4 +254,18 @@ fn order_hosts(targets: &[RenewTarget], members: &[String]) -> Vec<String> {
     let first = members.iter().filter(|host| affected.contains(host));
     let others = affected.iter().filter(|host| !members.contains(host));
     first.chain(others.copied()).cloned().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_older_certificate_passes_for_one_of_a_new_renewal() {
+        let at = |second| Timestamp::from_second(second).expect("a time");
+        let now = at(1000) + facts::SKEW;
+
+        assert_eq!(choose_begin(now, &[at(999)].into()), at(1000));
+        assert_eq!(choose_begin(now, &[at(999), at(1000)].into()), at(998));
+    }
 }
