@@ -23,6 +23,7 @@ impl EmptyMachines {
     ) -> Self {
         let hosts = [control_planes, workers].concat();
         let lab = TestLab::of(name, &hosts);
+        lab.run(&["weight", "2"]);
         lab.run(&[&["empty", version], &hosts[..]].concat());
         lab.write("group_vars/all/10-lab.yml", &lab.run(&["empty-vars"]));
         lab.declare(control_planes, workers);

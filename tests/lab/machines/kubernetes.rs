@@ -1,6 +1,7 @@
 //! Kubernetes on six hosts of the lab, a service on it that has to go on, and who notices when it doesn't.
 
 use super::{TestLab, finish, wait_for};
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead, BufReader, Lines, Write};
@@ -75,15 +76,15 @@ impl KubectlClient {
             let part = format!("sed -n 's/ *{field}: //p' /etc/kubernetes/admin.conf | base64 -d");
             fs::write(dir.join(name), lab.sh("node1", &part)).expect("written");
         }
+        let hosts = lab.names().iter();
+        let control_planes = hosts.filter(|name| PLANES.contains(&name.as_str())).count();
+        // With the share of an etcd alone, a cluster on a slow machine misses its leases.
+        lab.run(&["weight", if control_planes > 1 { "3" } else { "2" }]);
         Self {
             network: format!("--net=/run/netns/lab.{}", lab.lab_name()),
             kubectl: format!("{}/kubectl", lab.run(&["fetch-kubernetes"]).trim_end()),
             dir,
-            control_planes: lab
-                .names()
-                .iter()
-                .filter(|name| PLANES.contains(&name.as_str()))
-                .count(),
+            control_planes,
             server: Arc::default(),
         }
     }
@@ -265,9 +266,15 @@ impl KubeCluster {
         });
     }
 
-    /// How many of the three replicas must be there, once the budget knows.
+    /// How many of the three replicas must be there, once the budget knows. Three also means that no
+    /// extra pod allows an eviction.
     pub fn must_be_there(&self, count: usize) {
-        let patch = format!(r#"{{"spec":{{"minAvailable":{count}}}}}"#);
+        let least = if count == 3 {
+            json!("100%")
+        } else {
+            json!(count)
+        };
+        let patch = json!({ "spec": { "minAvailable": least } }).to_string();
         self.kubectl(&["patch", "pdb", "web-budget", "-p", &patch]);
         let path = "jsonpath={.status.desiredHealthy}";
         self.until("the budget has changed", || {
