@@ -304,7 +304,11 @@ impl OperationArgs {
                 return backup_stores::link_outside_host(login, &pool);
             }
             let in_url = |name: &str| backup_stores::find_login_variable(login, name);
-            Ok(pool.lazy_link(&variables.resolve_target_with(&login.host, &pool, &in_url)?))
+            Ok(pool.lazy_link(
+                &variables
+                    .of_host(&login.host)?
+                    .resolve_target(&pool, &in_url)?,
+            ))
         };
         let stores = if self.stores.is_empty() {
             &declared
@@ -484,46 +488,21 @@ impl RenderedVariables {
             let escalation = escalation.clone();
 
             InventoryLookups {
-                target: Arc::new(move |host| of_target.resolve_target(host, &pool)),
+                target: Arc::new(move |host| {
+                    of_target.of_host(host)?.resolve_target(&pool, &|_| None)
+                }),
                 render: Arc::new(move |host, name| {
                     let value = variables.of_host(host)?.value(name)?;
                     Ok(value.map(|value| value.to_json()))
                 }),
                 escalate: Arc::new(move |host| {
-                    let target = of_become.resolve_target(host, &become_pool)?;
+                    let own = of_become.of_host(host)?;
+                    let target = own.resolve_target(&become_pool, &|_| None)?;
                     let user = target.configured_user.or_else(|| user.clone());
-                    of_become.escalation(host, user.as_deref(), &escalation)
+                    own.escalation(user.as_deref(), &escalation)
                 }),
             }
         })
-    }
-
-    /// Returns the connection target of `host`. A variable that can't be rendered is an error:
-    /// without it, the connection could bypass a bastion and reach another machine.
-    fn resolve_target(
-        &self,
-        host: &str,
-        pool: &ConnectionPool,
-    ) -> Result<ConnectionTarget, OperationError> {
-        self.resolve_target_with(host, pool, &|_| None)
-    }
-
-    /// Like [`Self::resolve_target`], but the variables that `preferred` returns come first.
-    fn resolve_target_with(
-        &self,
-        host: &str,
-        pool: &ConnectionPool,
-        preferred: &dyn Fn(&str) -> Option<String>,
-    ) -> Result<ConnectionTarget, OperationError> {
-        let own = self.of_host(host)?;
-        let failure = OnceLock::new();
-        let variable = |name: &str| {
-            let text = preferred(name).map_or_else(|| own.text(name), |text| Ok(Some(text)));
-            text.map_err(|why| failure.set(why)).ok()?
-        };
-        let target = ConnectionTarget::resolve(host, &variable, pool.settings());
-        failure.into_inner().map_or(Ok(()), Err)?;
-        Ok(target?)
     }
 
     /// Merges the variables of `host`, which takes much longer than to look one up.
@@ -560,41 +539,6 @@ impl RenderedVariables {
         };
         scope.templar(vars)
     }
-
-    /// Returns the privilege escalation to root on `host`. Returns `None` if the login user is
-    /// root, or if neither a login user nor escalation is configured.
-    fn escalation(
-        &self,
-        host: &str,
-        user: Option<&str>,
-        typed: &BecomeSettings,
-    ) -> Result<Option<host::BecomeUser>, OperationError> {
-        let own = self.of_host(host)?;
-        let login = match own.text("ansible_user")? {
-            None => own.text("ansible_ssh_user")?,
-            named => named,
-        };
-        let login = login.as_deref().or(user);
-        if login == Some("root") {
-            return Ok(None);
-        }
-
-        let wanted = own.value("ansible_become")?;
-        let wanted = wanted.is_some_and(|value| BecomeSettings::is_enabled_by(&value));
-        if !typed.enabled && !wanted && login.is_none() {
-            return Ok(None);
-        }
-
-        let variable = |name: &str| {
-            let is_set = |value: &Value| !matches!(value, Value::None) && !Templar::is_omit(value);
-            let value = own.value(name)?.filter(is_set);
-            Ok::<_, OperationError>(value.map(|value| value.to_text()))
-        };
-        Ok(Some(host::BecomeUser {
-            user: "root".to_owned(),
-            ..typed.resolve_user(variable, |_| Ok(None))?
-        }))
-    }
 }
 
 const FIX_INVENTORY: &str =
@@ -608,6 +552,57 @@ struct RenderedHost<'a> {
 }
 
 impl RenderedHost<'_> {
+    /// Returns the connection target. The variables that `preferred` returns come first. A variable
+    /// that can't be rendered is an error: without it, the connection could bypass a bastion and
+    /// reach another machine.
+    fn resolve_target(
+        &self,
+        pool: &ConnectionPool,
+        preferred: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<ConnectionTarget, OperationError> {
+        let failure = OnceLock::new();
+        let variable = |name: &str| {
+            let text = preferred(name).map_or_else(|| self.text(name), |text| Ok(Some(text)));
+            text.map_err(|why| failure.set(why)).ok()?
+        };
+        let target = ConnectionTarget::resolve(self.name, &variable, pool.settings());
+        failure.into_inner().map_or(Ok(()), Err)?;
+        Ok(target?)
+    }
+
+    /// Returns the privilege escalation to root. Returns `None` if the login user is
+    /// root, or if neither a login user nor escalation is configured.
+    fn escalation(
+        &self,
+        user: Option<&str>,
+        typed: &BecomeSettings,
+    ) -> Result<Option<host::BecomeUser>, OperationError> {
+        let login = match self.text("ansible_user")? {
+            None => self.text("ansible_ssh_user")?,
+            named => named,
+        };
+        let login = login.as_deref().or(user);
+        if login == Some("root") {
+            return Ok(None);
+        }
+
+        let wanted = self.value("ansible_become")?;
+        let wanted = wanted.is_some_and(|value| BecomeSettings::is_enabled_by(&value));
+        if !typed.enabled && !wanted && login.is_none() {
+            return Ok(None);
+        }
+
+        let variable = |name: &str| {
+            let is_set = |value: &Value| !matches!(value, Value::None) && !Templar::is_omit(value);
+            let value = self.value(name)?.filter(is_set);
+            Ok::<_, OperationError>(value.map(|value| value.to_text()))
+        };
+        Ok(Some(host::BecomeUser {
+            user: "root".to_owned(),
+            ..typed.resolve_user(variable, |_| Ok(None))?
+        }))
+    }
+
     fn text(&self, name: &str) -> Result<Option<String>, OperationError> {
         Ok(match self.value(name)? {
             None if name == "ansible_connection" => self.connection.map(str::to_owned),
