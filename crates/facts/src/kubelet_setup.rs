@@ -1,5 +1,6 @@
 //! The settings of a machine that decide whether a newer kubelet starts there.
 
+use crate::kubelet::read_kubeconfig_value;
 use crate::new_machine::READ_CGROUPS;
 use kopsrun_cluster::machine::layout::BOOTSTRAP_KUBECONFIG;
 use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
@@ -12,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// A shell script that prints one line for each finding. `$settings` holds the paths of the
-/// kubelet's configuration, and `$kubeconfig` and `$bootstrap` those of its kubeconfigs.
+/// kubelet's configuration, `$client` that of its certificate, and `$bootstrap` that of its first kubeconfig.
 /// It lists the flags that kubeadm has written, and the other flags that the next kubelet gets,
 /// without their values, which may be secret.
 const READ: &str = r#"grep -qsrE '^[^#]*failCgroupV1"?: *false' ${settings:-/var/lib/kubelet/config.yaml} && echo cgroup-v1-allowed
@@ -28,7 +29,6 @@ toml=/etc/containerd/config.toml
 ! grep -qs '^ *\[plugins' $toml || grep -qE '^ *version *= *[2-9]' $toml || echo containerd-format-1
 ! grep -qsE '^ *(systemd_cgroup|disable_cgroup) *= *true|^ *runtime_type *=.*io.containerd.(runc.v1|runtime.v1.linux)|^ *snapshotter *=.*aufs' $toml || echo containerd-removed
 ! grep -qsE '^ *disabled_plugins *=.*"(io.containerd.grpc.v1.)?cri"' $toml || echo containerd-without-cri
-client=$(sed -n 's/^ *client-certificate: *\//\//p' "$kubeconfig" 2>/dev/null | head -n 1)
 [ -z "$client" ] || [ -e "$bootstrap" ] || grep -qs 'BEGIN CERTIFICATE' "$client" || echo "lost-certificate $client"
 exit 0"#;
 
@@ -79,9 +79,13 @@ impl KubeletSetup {
             .filter(|path| HostPath::new(path).is_some());
         let settings = quote(&paths.collect::<Vec<_>>().join(" "));
 
-        let kubeconfig = quote(&machine.kubelet_kubeconfig());
+        let mut client = read_kubeconfig_value(remote, machine, "client-certificate").await?;
+        if !client.starts_with('/') {
+            client.clear();
+        }
+        let client = quote(&client);
         let script = format!(
-            "{APT_FUNCTIONS}\nsettings={settings} kubeconfig={kubeconfig} bootstrap={BOOTSTRAP_KUBECONFIG}; {READ_CGROUPS}\n{READ}"
+            "{APT_FUNCTIONS}\nsettings={settings} client={client} bootstrap={BOOTSTRAP_KUBECONFIG}; {READ_CGROUPS}\n{READ}"
         );
         let output = remote.script(&script).await?;
         let has = |finding: &str| output.lines().any(|line| line == finding);
