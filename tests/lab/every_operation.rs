@@ -30,8 +30,24 @@ pub fn replace_dead_control_plane_node(cluster: &KubeCluster) {
     falls_silent(cluster, "node1");
     run(lab, "replace-node node1 --plan").says(0, &["no machine answers", "Promote node1"]);
     lab.run(&["replace", "node1"]);
-    run(lab, "replace-node node1 --yes --accept-new-host-key node1");
-    assert_ne!(member(), dead_member);
+
+    // etcd has its third voter before the machine has anything of Kubernetes.
+    let replace = [
+        "replace-node",
+        "node1",
+        "--yes",
+        "--accept-new-host-key=node1",
+    ];
+    lab.kill_after(&replace, "promote");
+    let new_member = member();
+    assert!(
+        new_member != dead_member && new_member.ends_with("false"),
+        "{new_member}"
+    );
+    assert!(!lab.recorded("step_succeeded", "prepare-machine"));
+
+    lab.succeed(&replace);
+    assert_eq!(member(), new_member);
 }
 
 /// As cron runs it. `schedule` has the systemd timer.

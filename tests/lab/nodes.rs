@@ -329,7 +329,7 @@ fn a_dead_control_plane_is_replaced(cluster: &KubeCluster) {
             ],
         );
     } else {
-        lab.kill_at(&replace, ("step_started", "prepare-machine", 1000));
+        lab.kill_at(&replace, ("step_started", "prepare", 0));
         // All that stays on the terminal of a person who reads the plan and confirms it.
         let shown = lab.run_on_terminal(&["replace-node", "node1"]);
         println!("{}", shown.stdout);

@@ -28,6 +28,8 @@ pub struct NodeParts {
     pub move_clients: PlanPart,
     /// Installs the software on the machine, without affecting the cluster.
     pub prepare: PlanPart,
+    /// True if an etcd member on the machine may need something of that software.
+    pub prepares_member: bool,
     /// Gives the cluster an API endpoint that the new node can join through.
     pub move_endpoint: PlanPart,
     /// Starts the kubelet early. Empty unless the etcd member is a static pod, which needs it.
@@ -49,6 +51,8 @@ pub struct MemberParts {
     pub opening: PlanPart,
     /// The steps that change the member, in the order that `membership::plan` has chosen.
     pub change: PlanPart,
+    /// True if the old member is dead, so that etcd lacks a voter until the change is done.
+    pub replaces_dead: bool,
     /// True if an earlier run has made the new member a voter.
     pub is_voter: bool,
     /// The steps that change the member of the etcd cluster for events.
@@ -58,9 +62,12 @@ pub struct MemberParts {
 }
 
 pub fn order_steps(node: &NodeParts, member: &MemberParts) -> PlanPart {
-    // The machine is prepared while Kubernetes notices the loss, unless that would delay the hook
-    // or the clients' move to a working API server.
+    // A dead member has nothing to lose, so its successor doesn't wait for the machine's trial.
+    let is_member_first = member.replaces_dead && !node.prepares_member;
+    // The machine is prepared while Kubernetes notices the loss, unless that would delay the member,
+    // the hook or the clients' move to a working API server.
     let is_prepared_early = !node.wait_for_unreachable.steps.is_empty()
+        && !is_member_first
         && node.before_hook.steps.is_empty()
         && node.move_clients.steps.is_empty();
     let mut prepare = node.prepare.clone();
@@ -80,7 +87,7 @@ pub fn order_steps(node: &NodeParts, member: &MemberParts) -> PlanPart {
         balancers,
         ..
     } = node;
-    let (before_member, after_member) = match node.placement {
+    let (mut before_member, mut after_member) = match node.placement {
         // The capacity never drops: the old node leaves last.
         NodePlacement::OtherHost => (vec![prepare, start_kubelet], vec![admit, balancers, leave]),
         NodePlacement::NewMachine if start_kubelet.steps.is_empty() => {
@@ -94,6 +101,10 @@ pub fn order_steps(node: &NodeParts, member: &MemberParts) -> PlanPart {
             vec![leave, prepare, start_kubelet, admit, balancers],
         ),
     };
+
+    if is_member_first {
+        after_member.splice(..0, before_member.drain(..));
+    }
 
     let mut until_voter = PlanPart::concat([&node.before_hook, &node.move_clients])
         .followed_by(PlanPart::concat(before_member))
@@ -185,6 +196,29 @@ mod tests {
                 format!("clients {order} servers hook")
             );
         }
+    }
+
+    #[test]
+    fn a_dead_member_is_replaced_first_unless_it_needs_the_software() {
+        let list_steps = |prepares_member| {
+            let node = NodeParts {
+                placement: NodePlacement::NewMachine,
+                prepare: part("prepare"),
+                prepares_member,
+                leave: part("leave"),
+                ..NodeParts::default()
+            };
+            let member = MemberParts {
+                change: part("member"),
+                replaces_dead: true,
+                ..MemberParts::default()
+            };
+            let steps = order_steps(&node, &member).steps;
+            let ids: Vec<_> = steps.iter().map(|step| step.id()).collect();
+            ids.join(" ")
+        };
+        assert_eq!(list_steps(false), "member prepare leave");
+        assert_eq!(list_steps(true), "prepare member leave");
     }
 
     #[test]

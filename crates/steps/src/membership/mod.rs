@@ -145,6 +145,7 @@ impl MemberFindings {
                 .followed_by(key.unwrap_or_default())
                 .followed_by(PlanPart::from_notes(self.notes.clone())),
             change: self.main.plan_part(),
+            replaces_dead: self.main.replaces_dead(),
             is_voter: plan.new.as_ref().is_some_and(|new| !new.learner),
             events: events::label_part(events.unwrap_or_default()),
             api_servers: PlanPart::from_steps(self.api_servers.clone().map(UpdateApiServers::step)),

@@ -1,6 +1,6 @@
 //! Turns the plan for the change of one member into steps that can be run.
 
-use super::facts::{CertificateSource, MembershipFacts, MembershipIntent};
+use super::facts::{CertificateSource, MembershipFacts, MembershipIntent, MembershipOrder};
 use super::member_survey::MemberSurvey;
 use super::membership_context::MembershipContext;
 use super::plan::MembershipPlan;
@@ -82,6 +82,12 @@ pub(super) struct CheckedMemberChange {
 }
 
 impl CheckedMemberChange {
+    /// Returns true if the old member is dead, or was when an earlier run removed it.
+    pub(super) fn replaces_dead(&self) -> bool {
+        let (_, intent) = &self.intent;
+        intent.branch == MembershipOrder::RemoveFirst && intent.old.is_some()
+    }
+
     pub(super) fn new(site: &ClusterSite, facts: &MembershipFacts, plan: MembershipPlan) -> Self {
         Self {
             names: steps::StepNames {

@@ -11,7 +11,9 @@ pub use prepare_machine::send_programs;
 use super::JoinFindings;
 use super::join_context::NewNode;
 use crate::order::NodeParts;
+use crate::provisioner::NodeProvisioner;
 use crate::route::move_endpoint;
+use kopsrun_facts::template::container_runtime::ContainerRuntime;
 use kopsrun_step_engine::PlanPart;
 
 impl JoinFindings {
@@ -25,11 +27,19 @@ impl JoinFindings {
             .map(|host| join(&format!("join-{host}"), 0..1));
         let others = (hosts.len() > 1).then(|| join("join-others", 1..hosts.len()));
         let runs_etcd = node_join.is_control_plane && node_join.peer.etcd_pod;
+        // etcd may run in Docker, its keys are made with openssl, and the operator's own playbook may
+        // set up disks or a firewall.
+        let mut machines = node_join.new_nodes.iter();
+        let prepares_member = runs_etcd
+            || node_join.peer.runtime == Some(ContainerRuntime::Docker)
+            || machines.any(|new_node| new_node.plan.tools.contains("openssl"))
+            || matches!(node_join.provisioner, NodeProvisioner::Own(_));
 
         NodeParts {
             prepare: PlanPart::from_notes(self.notes.clone())
                 .ends_with(self.packages.as_ref().map(|packages| packages.step()))
                 .ends_with(Some(prepare_machine::step(node_join, hosts))),
+            prepares_member,
             move_endpoint: PlanPart::from_steps(self.endpoint.as_ref().map(move_endpoint::step)),
             start_kubelet: PlanPart::from_steps(
                 runs_etcd.then(|| start_kubelet::step(node_join, hosts)),
