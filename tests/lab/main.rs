@@ -72,6 +72,7 @@ mod shards;
 mod snapshot;
 mod stable_output;
 mod static_pods;
+mod successors;
 mod systems;
 mod team;
 mod transcripts;

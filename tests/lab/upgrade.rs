@@ -33,6 +33,8 @@ impl KubeCluster {
     pub fn nobody_is_held(&self) {
         let held = self.kubectl(&["get", "nodes", "-l", LABEL, "-o", "name"]);
         assert_eq!(held, "");
+        let taints = self.kubectl(&["get", "nodes", "-o=jsonpath={..taints}"]);
+        assert!(!taints.contains("kopsrun.io"), "{taints}");
         assert!(NODES.iter().all(|node| !self.cordoned(node)));
     }
 }

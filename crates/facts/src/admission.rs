@@ -3,7 +3,7 @@
 use crate::api_extensions::find_own_webhook;
 use crate::workloads::workload_name;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kopsrun_cluster::kube::{KubeClient, KubeError, Pod, pod_is_ready};
+use kopsrun_cluster::kube::{KubeClient, KubeError, Pod, is_object_name, pod_is_ready};
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::hint::suggest_command;
 use serde::{Deserialize, Serialize};
@@ -137,12 +137,7 @@ async fn find_missing_object(
     list_references(&spec, &mut needed);
     // The names become part of a URL, so skip those with other characters. The controller manager
     // recreates the ConfigMap with the CA by itself.
-    needed.retain(|(_, name)| {
-        *name != "kube-root-ca.crt"
-            && name
-                .chars()
-                .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))
-    });
+    needed.retain(|(_, name)| *name != "kube-root-ca.crt" && is_object_name(name));
 
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     for (resource, name) in needed {

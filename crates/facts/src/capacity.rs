@@ -1,7 +1,7 @@
 //! The resource requests of pods, and the allocatable resources of nodes.
 
 use crate::workloads::has_finished;
-use k8s_openapi::api::core::v1::Container;
+use k8s_openapi::api::core::v1::{Container, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kopsrun_cluster::kube::{Node, Pod};
 use serde::{Deserialize, Serialize};
@@ -16,6 +16,13 @@ pub struct ResourceAmount {
 }
 
 impl ResourceAmount {
+    /// Not infinity, which JSON lacks.
+    pub(crate) const UNLIMITED: Self = Self {
+        cpu: 1e30,
+        memory: 1e30,
+        pods: 1e30,
+    };
+
     pub fn covers(&self, needs: Self) -> bool {
         self.cpu >= needs.cpu && self.memory >= needs.memory && self.pods >= needs.pods
     }
@@ -59,6 +66,22 @@ pub fn allocatable(node: &Node) -> ResourceAmount {
 /// time, and the overhead of its runtime class
 /// (<https://kubernetes.io/docs/concepts/workloads/pods/sidecar-containers/#resource-sharing-within-containers>).
 pub(crate) fn resource_requests(pod: &Pod) -> ResourceAmount {
+    sum_containers(pod, |resources| resources.requests.as_ref())
+}
+
+/// Returns the pod's limits, which a quota counts as the scheduler counts requests.
+pub(crate) fn resource_limits(pod: &Pod) -> ResourceAmount {
+    sum_containers(pod, |resources| resources.limits.as_ref())
+}
+
+fn sum_containers(
+    pod: &Pod,
+    choose: fn(&ResourceRequirements) -> Option<&BTreeMap<String, Quantity>>,
+) -> ResourceAmount {
+    let count = |container: &Container| {
+        let resources = container.resources.as_ref().and_then(choose);
+        resources.map_or_else(ResourceAmount::default, amount)
+    };
     let Some(spec) = &pod.spec else {
         return ResourceAmount::default();
     };
@@ -69,7 +92,7 @@ pub(crate) fn resource_requests(pod: &Pod) -> ResourceAmount {
     let mut peak = ResourceAmount::default();
     for container in spec.init_containers.iter().flatten() {
         let mut needs = running;
-        needs.add(container_requests(container));
+        needs.add(count(container));
         peak.raise_to(needs);
         if container.restart_policy.as_deref() == Some("Always") {
             running = needs;
@@ -77,7 +100,7 @@ pub(crate) fn resource_requests(pod: &Pod) -> ResourceAmount {
     }
 
     for container in &spec.containers {
-        running.add(container_requests(container));
+        running.add(count(container));
     }
     peak.raise_to(running);
     if let Some(overhead) = &spec.overhead {
@@ -86,14 +109,8 @@ pub(crate) fn resource_requests(pod: &Pod) -> ResourceAmount {
     ResourceAmount { pods: 1.0, ..peak }
 }
 
-fn container_requests(container: &Container) -> ResourceAmount {
-    let resources = container.resources.as_ref();
-    let requests = resources.and_then(|resources| resources.requests.as_ref());
-    requests.map_or_else(ResourceAmount::default, amount)
-}
-
 fn amount(resources: &BTreeMap<String, Quantity>) -> ResourceAmount {
-    let read_amount = |name: &str| resources.get(name).map_or(0.0, |q| number(&q.0));
+    let read_amount = |name: &str| resources.get(name).map_or(0.0, |q| parse_quantity(&q.0));
     ResourceAmount {
         cpu: read_amount("cpu") * 1000.0,
         memory: read_amount("memory"),
@@ -103,7 +120,7 @@ fn amount(resources: &BTreeMap<String, Quantity>) -> ResourceAmount {
 
 /// Parses a Kubernetes quantity such as `100m`, `1.5Gi` or `2e3`. Returns 0 for any other text,
 /// and for the suffix `E` (exa), which is not supported.
-fn number(text: &str) -> f64 {
+pub(crate) fn parse_quantity(text: &str) -> f64 {
     const UNITS: [(&str, f64); 14] = [
         ("Ki", 1024.0),
         ("Mi", 1_048_576.0),
@@ -171,7 +188,7 @@ mod tests {
             ("12E", 0.0),
             ("", 0.0),
         ] {
-            assert!((number(text) - expected).abs() < 1e-9, "{text}");
+            assert!((parse_quantity(text) - expected).abs() < 1e-9, "{text}");
         }
     }
 }

@@ -2,8 +2,9 @@
 //! workloads that it would interrupt. No I/O.
 
 use crate::classify_pods::describe_owner;
-use crate::placement::StrandedPod;
+use crate::placement::{PodPlacement, StrandedPod};
 use crate::pod_census::PodCensus;
+use crate::surge::{SurgeObstacle, SurgeSurroundings};
 use crate::workloads::{
     awaits_only_finalizers, has_finished, is_terminating, pod_label, workload_name,
 };
@@ -37,18 +38,66 @@ pub struct DrainOutlook {
     /// The deleted pods that their kubelet can't stop, each with its node.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub stuck_pods: BTreeSet<String>,
-    /// The workloads that have no Ready pod until their successors have started on other nodes.
+    /// The workloads that have no Ready pod until their successors have started on other nodes, each
+    /// with the reason why those can't start first.
     pub interrupted: BTreeSet<String>,
+    /// The workloads whose budgets allow evictions only because their successors start first.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unblocked: BTreeSet<String>,
 }
 
 /// The pods that leave one node.
 pub struct NodeEvictions<'a> {
-    pub pods: &'a [Pod],
+    pods: &'a [Pod],
     /// Those of them that fit on no other node.
-    pub stranded: &'a [StrandedPod],
+    pub stranded: Vec<StrandedPod>,
+    /// For each pod that must end before its successor starts, by its [`pod_label`], the reason.
+    obstacles: BTreeMap<String, SurgeObstacle>,
 }
 
-impl NodeEvictions<'_> {
+impl<'a> NodeEvictions<'a> {
+    /// Finds out which of the node's `pods` get their successors first. `stranded` are those that
+    /// fit on no other node once they are evicted.
+    pub fn new(
+        node: &Node,
+        pods: &'a [Pod],
+        mut stranded: Vec<StrandedPod>,
+        budgets: &[DisruptionBudget],
+        placement: &PodPlacement<'_>,
+        census: &PodCensus,
+    ) -> Self {
+        let around = SurgeSurroundings {
+            node,
+            budgets,
+            volumes: placement.volumes,
+        };
+        let find = |pod| {
+            Some((
+                pod_label(pod),
+                census.surge_rules.find_obstacle(pod, &around)?,
+            ))
+        };
+        let mut obstacles: BTreeMap<_, _> = pods.iter().filter_map(find).collect();
+
+        if obstacles.len() < pods.len() {
+            for (pod, why) in placement.find_crowded(pods, crate::node::name(node)) {
+                let entry = obstacles.entry(pod_label(pod));
+                entry.or_insert(SurgeObstacle::Placement(why));
+            }
+        }
+        // A spread may take the successor only while the old pod still counts.
+        stranded.retain(|one| obstacles.contains_key(&one.pod));
+        Self {
+            pods,
+            stranded,
+            obstacles,
+        }
+    }
+
+    fn find_obstacle(&self, pod: &Pod) -> Option<&SurgeObstacle> {
+        self.obstacles.get(&pod_label(pod))
+    }
+
     fn is_stranded(&self, pod: &Pod) -> bool {
         let label = pod_label(pod);
         self.stranded.iter().any(|one| one.pod == label)
@@ -98,7 +147,7 @@ impl DrainOutlook {
         census: &PodCensus,
     ) {
         let mut guarded = BTreeMap::<usize, Vec<&Pod>>::new();
-        let mut unprotected = BTreeMap::<String, usize>::new();
+        let mut unprotected = BTreeMap::<String, (usize, &SurgeObstacle)>::new();
         let running = evictions.pods.iter();
         for pod in running.filter(|pod| !has_finished(pod) && !is_terminating(pod)) {
             let guards: Vec<usize> = (0..budgets.len())
@@ -122,20 +171,40 @@ impl DrainOutlook {
                 }
                 _ if evictions.is_stranded(pod) => {}
                 _ => {
-                    if let Some(workload) = workload_name(pod) {
-                        *unprotected.entry(workload).or_default() += 1;
+                    if let Some(workload) = workload_name(pod)
+                        && let Some(obstacle) = evictions.find_obstacle(pod)
+                    {
+                        unprotected.entry(workload).or_insert((0, obstacle)).0 += 1;
                     }
                 }
             }
         }
 
         for (index, pods) in guarded {
+            let budget = &budgets[index];
+            let status = &budget.status;
+            let mut hindered = pods
+                .iter()
+                .filter_map(|pod| Some((*pod, evictions.find_obstacle(pod)?)));
+            let (pod, obstacle) = match hindered.next() {
+                Some((pod, obstacle)) => (pod, Some(obstacle)),
+                None => (pods[0], None),
+            };
+            if obstacle.is_none() && status.current_healthy == status.desired_healthy {
+                self.unblocked
+                    .extend(pods.iter().map(|pod| describe_owner(pod)));
+            }
+
             let stranded = pods.iter().filter(|pod| evictions.is_stranded(pod));
-            let wait = describe_endless_wait(&budgets[index], pods[0], stranded.count());
+            let wait = describe_endless_wait(budget, pod, stranded.count(), obstacle);
             self.endless_waits.extend(wait);
         }
-        unprotected.retain(|workload, count| census.ready_counts.get(workload) == Some(count));
-        self.interrupted.extend(unprotected.into_keys());
+
+        for (workload, (count, obstacle)) in unprotected {
+            if census.ready_counts.get(&workload) == Some(&count) {
+                self.interrupted.insert(format!("{workload} ({obstacle})"));
+            }
+        }
     }
 }
 
@@ -192,8 +261,14 @@ fn describe_broken_budget(budget: &DisruptionBudget, pod: &Pod, now: Timestamp) 
 }
 
 /// Says why the budget never lets its pods leave a node, or returns `None` if it may. `pod` is one
-/// of these pods, of which `stranded` fit on no other node.
-fn describe_endless_wait(budget: &DisruptionBudget, pod: &Pod, stranded: usize) -> Option<String> {
+/// of these pods, of which `stranded` fit on no other node. `obstacle` is `None` if all get their
+/// successors first.
+fn describe_endless_wait(
+    budget: &DisruptionBudget,
+    pod: &Pod,
+    stranded: usize,
+    obstacle: Option<&SurgeObstacle>,
+) -> Option<String> {
     let status = &budget.status;
     if may_be_lifted(budget, pod) || status.expected_pods == 0 {
         return None;
@@ -206,8 +281,17 @@ fn describe_endless_wait(budget: &DisruptionBudget, pod: &Pod, stranded: usize) 
         status.desired_healthy,
         status.expected_pods
     );
-    match usize::try_from(status.expected_pods.saturating_sub(status.desired_healthy)) {
-        Ok(0) | Err(_) => Some(format!("{subject}, so it never allows an eviction")),
+    let cause = match obstacle {
+        None | Some(SurgeObstacle::NoDeployment | SurgeObstacle::Unknown | SurgeObstacle::Veto) => {
+            String::new()
+        }
+        Some(obstacle) => format!(" ({obstacle})"),
+    };
+    let pods = status
+        .expected_pods
+        .saturating_add(obstacle.is_none().into());
+    match usize::try_from(pods.saturating_sub(status.desired_healthy)) {
+        Ok(0) | Err(_) => Some(format!("{subject}, so it never allows an eviction{cause}")),
         Ok(spare) if stranded > spare => Some(format!(
             "{subject}, and {stranded} on one node fit on no other node"
         )),
@@ -218,7 +302,9 @@ fn describe_endless_wait(budget: &DisruptionBudget, pod: &Pod, stranded: usize) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::test_objects::{make_node, make_pod};
+    use crate::test_objects::{make_node, make_pod, make_replica};
+    use crate::volumes::ClaimedVolumes;
+    use kopsrun_cluster::kube::node_of;
     use serde_json::{from_value, json};
 
     fn make_budget(desired: i32, expected: i32) -> DisruptionBudget {
@@ -241,12 +327,31 @@ mod tests {
             workload: String::new(),
             description: String::new(),
         });
-        let evictions = NodeEvictions {
-            pods: &all[..nodes.iter().filter(|node| **node == "a").count()],
-            stranded: stranded.as_slice(),
-        };
+        play(&all, stranded.into_iter().collect(), budgets)
+    }
+
+    /// Drains the node `a` of a cluster with two nodes. The Deployment `web` allows an extra pod.
+    fn play(all: &[Pod], stranded: Vec<StrandedPod>, budgets: &[DisruptionBudget]) -> DrainOutlook {
+        let mut census = PodCensus::from_pods(all);
+        let settings = json!({ "replicas": 1, "max_surge": 1, "is_turned_off": false });
+        let rules = json!({ "deployments": { "Deployment default/web": settings }, "quotas": {} });
+        census.surge_rules = from_value(rules).expect("rules");
+        let mut nodes = ["a", "b"].map(|name| make_node(name, json!({})));
+        for node in &mut nodes {
+            node.metadata
+                .labels
+                .get_or_insert_default()
+                .insert("zone".into(), "1".into());
+        }
+        let volumes = ClaimedVolumes::default();
+        let placement = PodPlacement::new(&nodes, &census, &volumes);
+
+        let mut pods = all.to_vec();
+        pods.retain(|pod| node_of(pod) == Some("a"));
+        let evictions =
+            NodeEvictions::new(&nodes[0], &pods, stranded, budgets, &placement, &census);
         let mut outlook = DrainOutlook::default();
-        outlook.add_node(&evictions, budgets, &PodCensus::from_pods(&all));
+        outlook.add_node(&evictions, budgets, &census);
         outlook
     }
 
@@ -266,6 +371,28 @@ mod tests {
         assert!(find(&["a", "b"], false, &twice).contains("several PodDisruptionBudgets"));
         assert_eq!(find(&["a", "a"], false, &twice[..1]), "");
         assert_eq!(find(&["a", "b"], true, &twice[..1]), "");
+    }
+
+    #[test]
+    fn a_successor_that_starts_first_spares_the_budget_and_the_downtime() {
+        let drain = |spec, budgets: &[DisruptionBudget]| {
+            let outlook = play(&[make_replica("web", "a", spec)], Vec::new(), budgets);
+            let lines = outlook.endless_waits.into_iter().chain(outlook.interrupted);
+            lines.collect::<String>()
+        };
+        assert_eq!(drain(json!({}), &[]), "");
+        assert_eq!(drain(json!({}), &[make_budget(1, 1)]), "");
+        assert!(drain(json!({}), &[make_budget(2, 1)]).ends_with("never allows an eviction"));
+
+        let term =
+            json!({ "topologyKey": "zone", "labelSelector": { "matchLabels": { "app": "web" } } });
+        let apart = json!({ "affinity": { "podAntiAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": [term] } } });
+        let why = "(no node takes an extra pod: pod anti-affinity)";
+        assert_eq!(
+            drain(apart.clone(), &[]),
+            format!("Deployment default/web {why}")
+        );
+        assert!(drain(apart, &[make_budget(1, 1)]).ends_with(&format!("an eviction {why}")));
     }
 
     #[test]

@@ -148,14 +148,14 @@ impl LeavingPods {
                     let census = census.get_or_try_init(read).await?;
                     placement = Some(PodPlacement::new(around.nodes, census, around.volumes));
                 }
-                if let Some((placement, census)) = placement.as_ref().zip(census.get()) {
+                if let Some((placement, census)) = placement.as_ref().zip(census.get())
+                    && let Some(own) = own_node
+                {
                     let stranded = placement.find_stranded(&pods, name, true);
-                    let evictions = NodeEvictions {
-                        pods: &pods,
-                        stranded: &stranded,
-                    };
+                    let evictions =
+                        NodeEvictions::new(own, &pods, stranded, around.budgets, placement, census);
                     leaving.outlook.add_node(&evictions, around.budgets, census);
-                    let stranded = stranded.into_iter();
+                    let stranded = evictions.stranded.into_iter();
                     leaving.stranded.extend(stranded.map(|pod| pod.description));
                 }
 

@@ -65,6 +65,7 @@ pub mod served_certificate;
 pub mod settings;
 pub mod spec;
 pub mod stored_control_plane;
+pub mod surge;
 pub mod system_packages;
 pub mod template;
 #[cfg(any(test, feature = "test-support"))]

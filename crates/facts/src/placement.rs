@@ -12,7 +12,7 @@ use crate::pod_census::{HostPort, PodCensus, PodProfile, list_host_ports, parse_
 use crate::volumes::ClaimedVolumes;
 use crate::workloads::{pod_label, workload_name};
 use k8s_openapi::api::core::v1::{PodSpec, TopologySpreadConstraint};
-use kopsrun_cluster::kube::{Node, NodeTaint, Pod, is_ready, pod_is_ready, taints};
+use kopsrun_cluster::kube::{Node, NodeTaint, Pod, TEMPLATE_HASH, is_ready, pod_is_ready, taints};
 use kube::core::SelectorExt;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,6 +31,23 @@ pub struct StrandedPod {
     pub workload: String,
     /// The pod and the reasons, such as `default/web-1 (node selector or affinity, taint)`.
     pub description: String,
+}
+
+/// The node that pods move away from.
+#[derive(Clone, Copy)]
+struct LeavingNode<'a> {
+    name: &'a str,
+    /// True if it stays in the cluster.
+    returns: bool,
+    /// True if its pods still run while their successors are placed.
+    keeps_pods: bool,
+}
+
+impl LeavingNode<'_> {
+    /// Returns true if the pods of `node` matter for the place of a successor.
+    fn counts_pods_of(self, node: &Node) -> bool {
+        self.keeps_pods || node::name(node) != self.name
+    }
 }
 
 struct CandidateNode<'a> {
@@ -52,7 +69,7 @@ pub struct PodPlacement<'a> {
     nodes: BTreeMap<&'a str, CandidateNode<'a>>,
     /// Each profile with the node of each of its pods.
     residents: Vec<(&'a PodProfile, Vec<&'a Node>)>,
-    volumes: &'a ClaimedVolumes,
+    pub(crate) volumes: &'a ClaimedVolumes,
 }
 
 impl<'a> PodPlacement<'a> {
@@ -92,9 +109,44 @@ impl<'a> PodPlacement<'a> {
     /// first, and skips pods that aren't Ready, because they have nothing to lose. `returns` is
     /// true if the node `leaving` stays in the cluster.
     pub fn find_stranded(&self, moving: &[Pod], leaving: &str, returns: bool) -> Vec<StrandedPod> {
+        let leaving = LeavingNode {
+            name: leaving,
+            returns,
+            keeps_pods: false,
+        };
+        let stranded = self.place_pods(moving, leaving).into_iter();
+        let stranded = stranded.map(|(pod, why)| StrandedPod {
+            pod: pod_label(pod),
+            workload: workload_name(pod).unwrap_or_default(),
+            description: format!("{} ({why})", pod_label(pod)),
+        });
+        stranded.collect()
+    }
+
+    /// Returns the pods of `moving` whose successors fit on no node while the pods themselves still
+    /// run on `leaving`, each with the reasons.
+    pub(crate) fn find_crowded<'p>(
+        &self,
+        moving: &'p [Pod],
+        leaving: &str,
+    ) -> Vec<(&'p Pod, String)> {
+        let leaving = LeavingNode {
+            name: leaving,
+            returns: true,
+            keeps_pods: true,
+        };
+        self.place_pods(moving, leaving)
+    }
+
+    /// Returns the pods for which no node is found, each with the reasons.
+    fn place_pods<'p>(
+        &self,
+        moving: &'p [Pod],
+        leaving: LeavingNode<'_>,
+    ) -> Vec<(&'p Pod, String)> {
         let moving = moving
             .iter()
-            .filter(|pod| pod_is_ready(pod) && !(returns && ignores_cordon(pod)));
+            .filter(|pod| pod_is_ready(pod) && !(leaving.returns && ignores_cordon(pod)));
         let mut moving: Vec<_> = moving.map(|pod| (pod, resource_requests(pod))).collect();
         moving
             .sort_by(|(_, a), (_, b)| b.memory.total_cmp(&a.memory).then(b.cpu.total_cmp(&a.cpu)));
@@ -102,21 +154,20 @@ impl<'a> PodPlacement<'a> {
         let mut placed: Vec<PlacedPod<'_>> = Vec::new();
         let mut stranded = Vec::new();
         for (pod, needs) in moving {
-            let (Some(workload), Some(spec)) = (workload_name(pod), &pod.spec) else {
+            let (Some(_), Some(spec)) = (workload_name(pod), &pod.spec) else {
                 continue;
             };
 
             let profile = PodProfile::new(pod);
             let taken = self.list_taken_domains(&profile, leaving, &placed);
             let open = list_spreads(pod).map(|spread| {
-                let domains =
-                    self.list_open_domains(pod, &profile, spread, leaving, returns, &placed);
+                let domains = self.list_open_domains(pod, &profile, spread, leaving, &placed);
                 (spread.topology_key.as_str(), domains)
             });
             let open: Vec<_> = open.collect();
 
             let mut reasons = BTreeSet::new();
-            let mut others = self.nodes.iter().filter(|(name, _)| **name != leaving);
+            let mut others = self.nodes.iter().filter(|(name, _)| **name != leaving.name);
             let found = others.find(|(name, candidate)| {
                 let arrived = placed
                     .iter()
@@ -141,18 +192,10 @@ impl<'a> PodPlacement<'a> {
                 continue;
             }
 
-            let why = reasons.into_iter().collect::<Vec<_>>().join(", ");
-            let why = if why.is_empty() {
-                "no other node"
-            } else {
-                &why
-            };
-            let description = format!("{} ({why})", pod_label(pod));
-            stranded.push(StrandedPod {
-                pod: pod_label(pod),
-                workload,
-                description,
-            });
+            if reasons.is_empty() {
+                reasons.insert("no other node");
+            }
+            stranded.push((pod, reasons.into_iter().collect::<Vec<_>>().join(", ")));
         }
         stranded
     }
@@ -210,7 +253,7 @@ impl<'a> PodPlacement<'a> {
     fn list_taken_domains<'p>(
         &'p self,
         profile: &'p PodProfile,
-        leaving: &str,
+        leaving: LeavingNode<'_>,
         placed: &'p [PlacedPod<'p>],
     ) -> BTreeSet<(&'p str, &'p str)> {
         let mut taken = BTreeSet::new();
@@ -219,7 +262,7 @@ impl<'a> PodPlacement<'a> {
                 .list_keys_against(other)
                 .chain(other.list_keys_against(profile))
             {
-                let staying = nodes.iter().filter(|node| node::name(node) != leaving);
+                let staying = nodes.iter().filter(|node| leaving.counts_pods_of(node));
                 taken.extend(staying.filter_map(|node| Some((key, label_of(node, key)?))));
             }
         }
@@ -234,21 +277,24 @@ impl<'a> PodPlacement<'a> {
         pod: &Pod,
         profile: &PodProfile,
         spread: &TopologySpreadConstraint,
-        leaving: &str,
-        returns: bool,
+        mut leaving: LeavingNode<'_>,
         placed: &'p [PlacedPod<'p>],
     ) -> BTreeSet<&'p str> {
+        // A detached pod has another hash than its successor.
+        let mut keys = spread.match_label_keys.iter().flatten();
+        leaving.keeps_pods &= !keys.any(|key| key == TEMPLATE_HASH);
+
         let honors_taints = spread.node_taints_policy.as_deref() == Some("Honor");
         let ignores_affinity = spread.node_affinity_policy.as_deref() == Some("Ignore");
         let domain_of = |node: &'p Node| {
             let spec = pod.spec.as_ref()?;
-            let is_leaving = node::name(node) == leaving;
+            let is_leaving = node::name(node) == leaving.name;
             let is_repelled = || {
                 is_leaving
                     || !takes_pods(node)
                     || taints(node).iter().any(|taint| repels_pod(taint, spec))
             };
-            let counts = (returns || !is_leaving)
+            let counts = (leaving.returns || !is_leaving)
                 && (ignores_affinity || is_selected(spec, node))
                 && !(honors_taints && is_repelled());
             if counts {
@@ -283,7 +329,7 @@ impl<'a> PodPlacement<'a> {
             .filter(|(other, _)| is_peer(other));
         for node in peers.flat_map(|(_, nodes)| nodes) {
             if let Some(domain) = domain_of(node)
-                && node::name(node) != leaving
+                && leaving.counts_pods_of(node)
             {
                 *counts.entry(domain).or_default() += 1;
             }

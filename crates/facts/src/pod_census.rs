@@ -2,13 +2,15 @@
 //! than the pods themselves.
 
 use crate::capacity::{ResourceAmount, resource_requests};
+use crate::surge::SurgeRules;
 use crate::volumes::ClaimedVolumes;
 use crate::workloads::{
-    WorkloadSet, has_finished, is_bound_to_node, is_terminating, list_ready_nodes, workload_name,
+    WorkloadSet, has_finished, is_bound_to_node, is_terminating, list_ready_nodes, pod_label,
+    workload_name,
 };
 use k8s_openapi::api::core::v1::PodAffinityTerm;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use kopsrun_cluster::kube::{KubeClient, Node, Pod, Redacted, node_of, pod_is_ready};
+use kopsrun_cluster::kube::{KubeClient, Node, Pod, Redacted, is_detached, node_of, pod_is_ready};
 use kopsrun_step_engine::OperationError;
 use kube::core::{ResourceExt, Selector, SelectorExt};
 use serde::{Deserialize, Serialize};
@@ -26,6 +28,8 @@ pub struct PodCensus {
     /// The number of Ready pods, by workload.
     #[serde(default)]
     pub(crate) ready_counts: BTreeMap<String, usize>,
+    #[serde(default)]
+    pub(crate) surge_rules: SurgeRules,
     /// The pods that can move to another node, but would leave data behind on theirs.
     pub with_host_data: Redacted<Vec<Pod>>,
     /// The index in `groups`, by [`PodProfile::key_of`].
@@ -58,6 +62,9 @@ fn leaves_data_behind(pod: &Pod, volumes: &ClaimedVolumes) -> bool {
 pub struct WorkloadSurvey {
     /// A sentence for each workload that has fewer Ready pods than desired.
     pub short: Vec<String>,
+    /// The pods that a drain has detached from their ReplicaSets.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub detached: Vec<String>,
     /// The same as [`PodCensus::with_host_data`].
     pub with_host_data: Redacted<Vec<Pod>>,
 }
@@ -70,7 +77,11 @@ impl WorkloadSurvey {
     ) -> Result<Self, OperationError> {
         let ready_nodes = list_ready_nodes(nodes);
         let mut with_host_data = Vec::new();
+        let mut detached = Vec::new();
         let workloads = WorkloadSet::read_with(kube, None, |set, pod| {
+            if is_detached(&pod) && !is_terminating(&pod) {
+                detached.push(pod_label(&pod));
+            }
             set.count_pod(&pod, &ready_nodes, None);
             if leaves_data_behind(&pod, volumes) {
                 with_host_data.push(pod);
@@ -80,6 +91,7 @@ impl WorkloadSurvey {
         let short = workloads.await?.find_short().into_values().collect();
         Ok(Self {
             short,
+            detached,
             with_host_data: Redacted::new(with_host_data),
         })
     }
@@ -88,7 +100,10 @@ impl WorkloadSurvey {
 impl PodCensus {
     /// Lists all pods of the cluster, one at a time.
     pub async fn read(kube: &KubeClient, volumes: &ClaimedVolumes) -> Result<Self, OperationError> {
-        let mut census = Self::default();
+        let mut census = Self {
+            surge_rules: SurgeRules::read(kube).await?,
+            ..Self::default()
+        };
         kube.for_each_pod(None, |pod| {
             let pod = pod.use_to_refuse_or_wait();
             census.count_pod(&pod);

@@ -26,6 +26,8 @@ pub enum RestartMark {
     EtcdServers,
     /// A new list of peers for keepalived.
     KeepalivedPeers,
+    /// keepalived is stopped while the API server restarts.
+    KeepalivedStop,
 }
 
 impl RestartMark {
@@ -37,6 +39,7 @@ impl RestartMark {
             Self::NewAddress => "/run/kopsrun-restarts.new-address",
             Self::EtcdServers => "/run/kopsrun-restarts.etcd-servers",
             Self::KeepalivedPeers => "/run/kopsrun-restarts.keepalived-peers",
+            Self::KeepalivedStop => "/run/kopsrun-restarts.keepalived-stop",
         }
     }
 

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kopsrun_backup::{BackupSet, SetDirectory};
-use kopsrun_cluster::kube::{Node, Pod};
+use kopsrun_cluster::kube::{Node, Pod, TEMPLATE_HASH};
 use serde_json::{Value, json};
 
 /// Returns a Ready node with 4 GiB of memory.
@@ -31,6 +31,18 @@ pub fn make_pod(app: &str, node: &str, mut spec: Value) -> Pod {
         "status": { "conditions": [{ "type": "Ready", "status": "True" }] },
     });
     serde_json::from_value(pod).expect("a pod")
+}
+
+/// Returns the same pod, but of the Deployment `app`.
+pub fn make_replica(app: &str, node: &str, spec: Value) -> Pod {
+    let mut pod = make_pod(app, node, spec);
+    let labels = pod.metadata.labels.get_or_insert_default();
+    labels.insert(TEMPLATE_HASH.to_owned(), "5d4f".to_owned());
+    for owner in pod.metadata.owner_references.iter_mut().flatten() {
+        "ReplicaSet".clone_into(&mut owner.kind);
+        owner.name.push_str("-5d4f");
+    }
+    pod
 }
 
 /// Returns the spec of a pod that uses the claim `data`.

@@ -88,6 +88,33 @@ impl ClaimedVolumes {
             .collect()
     }
 
+    /// Returns true if two nodes may mount all disks and claims of the pod at the same time.
+    pub(crate) fn are_shared_by_nodes(&self, pod: &Pod) -> bool {
+        let mut own = pod
+            .spec
+            .iter()
+            .flat_map(|spec| spec.volumes.iter().flatten());
+        let has_disk = own.any(|one| {
+            one.aws_elastic_block_store.is_some()
+                || one.azure_disk.is_some()
+                || one.cinder.is_some()
+                || one.fc.is_some()
+                || one.gce_persistent_disk.is_some()
+                || one.iscsi.is_some()
+                || one.rbd.is_some()
+                || one.vsphere_volume.is_some()
+        });
+
+        let mut claimed = self.list_volumes(pod);
+        claimed.retain(|volume| !is_released(volume));
+        let is_shared = |volume: &&PersistentVolume| {
+            let modes = volume.spec.iter().flat_map(|spec| &spec.access_modes);
+            let modes: Vec<_> = modes.flatten().map(String::as_str).collect();
+            modes.contains(&"ReadWriteMany") || modes == ["ReadOnlyMany"]
+        };
+        !has_disk && claimed.len() >= list_claims(pod).count() && claimed.iter().all(is_shared)
+    }
+
     /// Returns true if the pod uses a volume that [`Self::list_unpinned`] would list.
     pub fn has_unpinned(&self, pod: &Pod) -> bool {
         let is_unpinned = |volume: &PersistentVolume| {
@@ -254,7 +281,7 @@ fn describe_volume(volume: &str, claim: Option<&str>, users: &[&Pod]) -> LocalVo
 }
 
 /// Returns the pod's PersistentVolumeClaims as `namespace/name`.
-pub(crate) fn list_claims(pod: &Pod) -> impl Iterator<Item = String> {
+pub fn list_claims(pod: &Pod) -> impl Iterator<Item = String> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let volumes = pod
         .spec

@@ -4,6 +4,7 @@ use crate::node;
 use futures::future::try_join_all;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ContainerStatus;
 use kopsrun_cluster::kube::{
     KubeClient, KubeError, Node, Pod, controller, is_ready, node_of, pod_is_ready,
 };
@@ -436,7 +437,7 @@ pub fn awaits_only_finalizers(pod: &Pod) -> bool {
     pod.metadata.deletion_grace_period_seconds == Some(0) && !is_running
 }
 
-fn is_unschedulable(pod: &Pod) -> bool {
+pub fn is_unschedulable(pod: &Pod) -> bool {
     let mut conditions = pod
         .status
         .iter()
@@ -453,6 +454,14 @@ fn has_started_after(pod: &Pod, time: Timestamp) -> bool {
     let mut starts =
         containers.map(|one| one.state.as_ref()?.running.as_ref()?.started_at.as_ref());
     starts.all(|start| start.is_some_and(|start| start.0 > time))
+}
+
+/// Returns the status of each init container, and then of each other one.
+pub fn list_containers(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+    pod.status.iter().flat_map(|status| {
+        let first = status.init_container_statuses.iter().flatten();
+        first.chain(status.container_statuses.iter().flatten())
+    })
 }
 
 /// Describes a pod that is not Ready, with the reason of the scheduler or of the kubelet (such as
@@ -473,12 +482,8 @@ pub fn describe_unready_pod(pod: &Pod) -> String {
         );
     }
 
-    let containers = pod.status.iter().flat_map(|status| {
-        let first = status.init_container_statuses.iter().flatten();
-        first.chain(status.container_statuses.iter().flatten())
-    });
-    let mut reasons =
-        containers.filter_map(|one| one.state.as_ref()?.waiting.as_ref()?.reason.as_ref());
+    let mut reasons = list_containers(pod)
+        .filter_map(|one| one.state.as_ref()?.waiting.as_ref()?.reason.as_ref());
     let reason = reasons.next().map(|reason| format!(" ({reason:.100})"));
     format!("the pod {label} is not Ready{}", reason.unwrap_or_default())
 }

@@ -1,6 +1,7 @@
 //! The sequence of every operation: lock, read and decide, plan, show, confirm, run, report, compare.
 
 use crate::Operation;
+use kopsrun_cluster::kube::KubeClient;
 use kopsrun_facts::addresses;
 use kopsrun_facts::api_route;
 use kopsrun_facts::etcd::status;
@@ -13,7 +14,9 @@ use kopsrun_step_engine::{
     shown_plan,
 };
 use kopsrun_steps::data_gate;
+use kopsrun_steps::drain::settle_detached_pods;
 use kopsrun_steps::outcome::{self, ClusterWatch, NOT_WATCHED};
+use kopsrun_steps::waiting_taint::{self, WAITING_TAINT};
 use tracing::Instrument;
 
 /// The note in each plan that is made from the file of `doctor --report`.
@@ -96,6 +99,12 @@ async fn execute_locked<O: Operation>(
         return Box::pin(operation.report(cx, &facts, prepared)).await;
     }
 
+    let drains = O::DRAINS_NODES && !cx.mode.plan_only && !plan.part.effects.is_unwatched;
+    let kube = if drains { cx.clients.kube.get() } else { None };
+    if let Some(kube) = kube {
+        Box::pin(remove_leftovers(cx, kube)).await;
+    }
+
     let mut baseline = None;
     if let Some(watch) = &watch {
         baseline =
@@ -106,6 +115,17 @@ async fn execute_locked<O: Operation>(
     }
 
     let ended = run_steps(&plan.part.steps).await?;
+    if let Some(kube) = kube
+        && !plan.part.steps.is_empty()
+        && let Err(why) = Box::pin(waiting_taint::remove_all(kube)).await
+        // After a success, the client may only be out of date: each node has lost its taint.
+        && !ended.is_done()
+    {
+        cx.warn(
+            None,
+            format!("nodes may keep the taint {WAITING_TAINT} until the next run: {why}"),
+        );
+    }
     let is_done = ended.is_done() && !cx.mode.plan_only;
 
     let mut report = Box::pin(operation.report(cx, &facts, ended)).await?;
@@ -123,6 +143,17 @@ async fn execute_locked<O: Operation>(
         overtaken::close_earlier_runs(cx, report.end)?;
     }
     Ok(report)
+}
+
+/// Removes the taints and the extra pods of a run that was killed. Neither is in the way of this run.
+async fn remove_leftovers(cx: &RunContext, kube: &KubeClient) {
+    let pods = async { Ok(settle_detached_pods(kube, None).await?) };
+    if let Err(why) = tokio::try_join!(waiting_taint::remove_all(kube), pods) {
+        cx.warn(
+            None,
+            format!("the taints and extra pods of earlier runs may stay: {why}"),
+        );
+    }
 }
 
 /// Runs the waits that the plan begins with.

@@ -26,6 +26,10 @@ pub(crate) trait Operation {
     /// cluster afterwards with its earlier state (see `steps::outcome`).
     const WATCHES_KUBERNETES: bool = true;
 
+    /// True if the operation may drain nodes, and so takes the cluster lock. The driver then removes
+    /// the taints and the extra pods that a killed run has left.
+    const DRAINS_NODES: bool = false;
+
     /// Returns true if the operation must not work on a machine that has taken the address of a
     /// dead node, but has not become that node yet.
     fn refuses_new_machines(&self, _: &RunContext) -> bool {

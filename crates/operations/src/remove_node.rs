@@ -17,6 +17,8 @@ use kopsrun_steps::remove::{self, DRAIN, REMOVE, RemoveFindings, RemoveOptions};
 impl Operation for RemoveOptions {
     type Facts = RemoveFindings;
 
+    const DRAINS_NODES: bool = true;
+
     fn list_hosts(&self) -> Option<Vec<String>> {
         Some(match self.goal {
             RemoveGoal::Drain => Vec::new(),

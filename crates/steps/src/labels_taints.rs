@@ -2,6 +2,7 @@
 
 use crate::maintenance_cordon;
 use crate::taints::retaint;
+use crate::waiting_taint::WAITING_TAINT;
 use kopsrun_cluster::kube::{KubeClient, Node, NodeTaint, labels, taints};
 use kopsrun_facts::node::field_writers::{FieldWriter, find_writer};
 use kopsrun_facts::node::{self, parse_labels};
@@ -18,8 +19,9 @@ const OWN_LABELS: &[&str] = &[
     "kubernetes.io/arch",
     "beta.kubernetes.io/",
 ];
-/// Prefixes of the taints that Kubernetes controllers set and remove.
+/// Prefixes of the taints that Kubernetes controllers and rollouts set and remove.
 const OWN_TAINTS: &[&str] = &[
+    WAITING_TAINT,
     "node.kubernetes.io/",
     "node.cloudprovider.kubernetes.io/",
     "node.cilium.io/",

@@ -43,6 +43,7 @@ pub mod supervise;
 pub mod taints;
 pub mod trial;
 pub mod update_apiservers;
+pub mod waiting_taint;
 
 use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::etcd::status::{after_election, open};

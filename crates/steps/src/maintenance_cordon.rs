@@ -1,6 +1,7 @@
 //! Takes a node out of service for a while: it gets no traffic from external load balancers and no
 //! new pods. Cordons and labels that others have set are left unchanged.
 
+use crate::waiting_taint::{is_waiting, set_waiting};
 use kopsrun_cluster::kube::{KubeClient, Node, NodeCordon, cordoned_by, labels};
 use kopsrun_facts::node;
 use kopsrun_journal::{RecordedRun, RunEnd, RunState};
@@ -131,7 +132,7 @@ pub async fn keep_cordon(
     Ok(cordon.is_some())
 }
 
-/// Removes the label and the cordon that a run has set. Returns a sentence that describes the
+/// Removes the label, the taint and the cordon that a run has set. Returns a sentence that describes the
 /// node's state afterwards.
 pub async fn release(kube: &KubeClient, name: &str) -> Result<String, OperationError> {
     let Some(node) = kube.node(name).await? else {
@@ -139,6 +140,9 @@ pub async fn release(kube: &KubeClient, name: &str) -> Result<String, OperationE
     };
     if balancer_label(&node) == Some(OURS) {
         label(kube, name, None).await?;
+    }
+    if is_waiting(&node) {
+        set_waiting(kube, &[name], false).await?;
     }
     match cordoned_by(&node) {
         Some(cordon) if !by_a_run(&cordon) => Ok(format!("{name} stays cordoned by {}", cordon.by)),

@@ -9,6 +9,7 @@ use crate::cli::slow_hosts;
 use crate::facts::addresses;
 use crate::facts::node::{self, parse_labels};
 use crate::journal::RunMeta;
+use crate::steps::drain::settle_detached_pods;
 use crate::steps::maintenance_cordon;
 use crate::steps::taints::retaint;
 use clap::Args;
@@ -91,7 +92,12 @@ pub(crate) fn cordon(
             if on {
                 kube.cordon(node, &by).await.map_err(kube_failure)?;
             } else {
-                // Also remove the load balancer label that an abandoned run may have left.
+                // Also remove the marks and the extra pods that an abandoned run may have left.
+                match settle_detached_pods(&kube, Some(node)).await {
+                    // An uncordon needs no right to pods.
+                    Err(why) if why.is_rejected_by_policy() => {}
+                    settled => settled.map_err(kube_failure)?,
+                }
                 maintenance_cordon::release(&kube, node).await?;
                 kube.uncordon(node).await.map_err(kube_failure)?;
             }

@@ -286,9 +286,18 @@ impl TestLab {
 
     /// A program in the lab's network, as `lab in` has it.
     pub fn inside(&self, program: impl AsRef<OsStr>) -> Command {
+        self.inside_network(&self.name, program)
+    }
+
+    /// A program of the controller in the network of one host.
+    pub fn inside_host(&self, host: &str, program: &str) -> Command {
+        self.inside_network(&format!("{}.{host}", self.name), program)
+    }
+
+    fn inside_network(&self, network: &str, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("nsenter");
         command
-            .arg(format!("--net=/run/netns/lab.{}", self.name))
+            .arg(format!("--net=/run/netns/lab.{network}"))
             .arg(program)
             .env("HOME", self.home())
             .env_remove("SSH_AUTH_SOCK")

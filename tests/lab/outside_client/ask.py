@@ -1,9 +1,11 @@
-"""Asks a Service and the API ten times a second until its input ends. Prints the result as JSON.
+"""Asks Services and the API ten times a second until its input ends. Prints the result as JSON.
 
+Of many Services it asks four at a time, in turn.
 Each request has a new connection, two seconds, and no second try. The current directory has the administrator's credentials.
 """
 
 import http.client
+import itertools
 import json
 import select
 import ssl
@@ -11,7 +13,8 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-SERVICE, API = sys.argv[1:]
+SERVICES, API = sys.argv[1].split(","), sys.argv[2]
+TURNS = itertools.cycle(SERVICES)
 TLS = ssl.create_default_context(cafile="ca.crt")
 TLS.load_cert_chain("crt", "key")
 # The name of the virtual IP is only in the nodes' /etc/hosts.
@@ -23,7 +26,7 @@ def ask(target):
     """Returns the time of the request, and its error or None."""
     began = time.time()
     if target == "service":
-        connection, path = http.client.HTTPConnection(SERVICE, timeout=2), "/"
+        connection, path = http.client.HTTPConnection(next(TURNS), timeout=2), "/"
     else:
         connection, path = http.client.HTTPSConnection(API, timeout=2, context=TLS), "/api/v1/namespaces/default"
     try:
@@ -54,6 +57,6 @@ def summarize(answers):
 requests = {"service": [], "api": []}
 with ThreadPoolExecutor(100) as pool:
     while not select.select([sys.stdin], [], [], 0.1)[0]:
-        for target, begun in requests.items():
-            begun.append(pool.submit(ask, target))
+        for target in ["api"] + ["service"] * min(len(SERVICES), 4):
+            requests[target].append(pool.submit(ask, target))
 print(json.dumps({target: summarize([one.result() for one in begun]) for target, begun in requests.items()}))

@@ -2,12 +2,14 @@
 //! keepalived. Needs root and the lab.
 #![allow(clippy::print_stdout, reason = "figures for people")]
 
+mod single_replicas;
+
 use crate::likeness::assert_healthy;
 use crate::machines::kubernetes::{KubeCluster, NODES, OLD};
 use crate::machines::{TestLab, finish, wait_for};
 use serde::Deserialize;
 use serde_json::json;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 const SERVICE: &str = "10.99.0.250";
@@ -75,14 +77,20 @@ fn start_metallb(cluster: &KubeCluster) {
     assert_healthy(cluster, "the start of MetalLB");
 }
 
-fn record_requests(lab: &TestLab, title: &str, operation: impl FnOnce()) -> ClientReport {
-    let mut command = lab.inside("python3");
-    command
-        .args(["-c", include_str!("ask.py"), SERVICE, API])
+/// `services` has addresses, separated by commas.
+fn record_requests(
+    lab: &TestLab,
+    mut python: Command,
+    services: &str,
+    title: &str,
+    operation: impl FnOnce(),
+) -> ClientReport {
+    python
+        .args(["-c", include_str!("ask.py"), services, API])
         .current_dir(lab.home().join("administrator"))
         .stdin(Stdio::piped())
         .stdout(Stdio::piped());
-    let client = command.spawn().expect("the client starts");
+    let client = python.spawn().expect("the client starts");
     let begin = Instant::now();
 
     operation();
@@ -117,10 +125,16 @@ fn reboot_by_hand(cluster: &KubeCluster, host: &str) {
 
 /// Both ways take the same client, so it must notice an outage.
 fn outage_is_noticed(lab: &TestLab) {
-    let report = record_requests(lab, "all cables pulled", || {
-        lab.run(&[&["cut"], &NODES[..5]].concat());
-        std::thread::sleep(Duration::from_secs(3));
-    });
+    let report = record_requests(
+        lab,
+        lab.inside("python3"),
+        SERVICE,
+        "all cables pulled",
+        || {
+            lab.run(&[&["cut"], &NODES[..5]].concat());
+            std::thread::sleep(Duration::from_secs(3));
+        },
+    );
     assert!(report.service.failed > 0 && report.api.failed > 0);
 }
 
@@ -132,15 +146,21 @@ fn a_patch_costs_fewer_requests_than_drain_and_reboot() {
     let lab = &cluster.0;
     start_metallb(&cluster);
 
-    let by_hand = record_requests(lab, "kubectl drain and reboot", || {
-        for host in hosts {
-            reboot_by_hand(&cluster, host);
-        }
-    });
+    let by_hand = record_requests(
+        lab,
+        lab.inside("python3"),
+        SERVICE,
+        "kubectl drain and reboot",
+        || {
+            for host in hosts {
+                reboot_by_hand(&cluster, host);
+            }
+        },
+    );
     assert_healthy(&cluster, "reboots by hand");
 
     let patch = ["patch", "--reboot=always", "--skip-check=backup", "--yes"];
-    let ours = record_requests(lab, "kopsrun patch", || {
+    let ours = record_requests(lab, lab.inside("python3"), SERVICE, "kopsrun patch", || {
         println!("{}", lab.succeed(&patch).text());
     });
     assert_healthy(&cluster, "a patch");

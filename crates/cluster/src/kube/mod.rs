@@ -5,6 +5,7 @@ mod answer_limit;
 mod bootstrap_token;
 mod config_map;
 mod daemon_set;
+mod detached_pod;
 mod error;
 mod event_recorder;
 mod kubeconfig;
@@ -22,6 +23,7 @@ mod tunnel_connector;
 mod written_by;
 
 pub use bootstrap_token::BootstrapToken;
+pub use detached_pod::{TEMPLATE_HASH, is_detached};
 pub use error::KubeError;
 pub use event_recorder::{EventRecorder, NodeEvent};
 pub use k8s_openapi::api::coordination::v1::Lease;
@@ -301,6 +303,14 @@ fn made_once<T>(creation: Result<T, KubeError>) -> Result<(), KubeError> {
         Err(error) if error.code() != 409 => Err(error),
         _ => Ok(()),
     }
+}
+
+/// Returns true if the text could name an object, and so may become part of a URL.
+pub fn is_object_name(text: &str) -> bool {
+    text.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && text
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))
 }
 
 fn describe_read(path: &str) -> String {

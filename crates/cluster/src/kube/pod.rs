@@ -1,10 +1,12 @@
 //! Lists and evicts pods, and reads their PodDisruptionBudgets (PDBs).
 
+use super::detached_pod::{TEMPLATE_HASH, find_former_deployment};
 use super::list::{ListItem, MAX_STREAM_BYTES};
 use super::{KubeClient, KubeError, Redact, Tenant, WrittenBy, ignore_missing, none_if_missing};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, Time};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::api::{Api, DeleteParams, EvictParams, ListParams, WatchParams};
 use kube::core::{ResourceExt, Selector, SelectorExt};
 use serde::{Deserialize, Serialize};
@@ -41,6 +43,10 @@ pub struct BudgetSpec {
     pub selector: Option<LabelSelector>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unhealthy_pod_eviction_policy: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    min_available: Option<IntOrString>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_unavailable: Option<IntOrString>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -79,6 +85,19 @@ impl ListItem for DisruptionBudget {
 impl DisruptionBudget {
     pub fn name(&self) -> &str {
         self.metadata.name.as_deref().unwrap_or_default()
+    }
+
+    /// Returns true if the PDB allows no disruption, however many replicas there are.
+    pub fn is_veto(&self) -> bool {
+        let is = |field: &Option<IntOrString>, text: &str| matches!(field, Some(IntOrString::String(value)) if value == text);
+        self.spec.max_unavailable == Some(IntOrString::Int(0))
+            || is(&self.spec.max_unavailable, "0%")
+            || is(&self.spec.min_available, "100%")
+    }
+
+    /// Returns true if the PDB needs the number of replicas of each pod's controller.
+    pub fn counts_replicas(&self) -> bool {
+        !matches!(self.spec.min_available, Some(IntOrString::Int(_)))
     }
 
     /// Returns whether this PDB selects the pod.
@@ -320,7 +339,7 @@ fn is_eviction_blocked(code: u16, message: &str) -> bool {
         || message.starts_with("admission webhook ") && message.contains("denied the request")
 }
 
-fn namespace_and_name(pod: &Pod) -> (&str, &str) {
+pub(super) fn namespace_and_name(pod: &Pod) -> (&str, &str) {
     let meta = &pod.metadata;
     (
         meta.namespace.as_deref().unwrap_or("default"),
@@ -334,11 +353,15 @@ pub fn node_of(pod: &Pod) -> Option<&str> {
 }
 
 /// Returns the kind and name of the controller that would recreate the pod. For a Deployment's ReplicaSet, that is the Deployment.
+/// A detached pod still belongs to its Deployment.
 pub fn controller(pod: &Pod) -> Option<(String, String)> {
+    if let Some(name) = find_former_deployment(pod) {
+        return Some(("Deployment".to_owned(), name.to_owned()));
+    }
     let mut owners = pod.metadata.owner_references.iter().flatten();
     let owner = owners.find(|owner| owner.controller == Some(true))?;
     let labels = pod.metadata.labels.as_ref();
-    let hash = labels.and_then(|labels| labels.get("pod-template-hash"));
+    let hash = labels.and_then(|labels| labels.get(TEMPLATE_HASH));
     let deployment = hash.and_then(|hash| owner.name.strip_suffix(&format!("-{hash}")));
     Some(match deployment {
         Some(name) if owner.kind == "ReplicaSet" => ("Deployment".to_owned(), name.to_owned()),

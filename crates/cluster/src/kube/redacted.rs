@@ -182,6 +182,15 @@ impl Redact for Volume {
             empty_dir: self.empty_dir,
             host_path: self.host_path,
             persistent_volume_claim: self.persistent_volume_claim,
+            // Of a disk, only its kind stays.
+            aws_elastic_block_store: self.aws_elastic_block_store.and(Some(Default::default())),
+            azure_disk: self.azure_disk.and(Some(Default::default())),
+            cinder: self.cinder.and(Some(Default::default())),
+            fc: self.fc.and(Some(Default::default())),
+            gce_persistent_disk: self.gce_persistent_disk.and(Some(Default::default())),
+            iscsi: self.iscsi.and(Some(Default::default())),
+            rbd: self.rbd.and(Some(Default::default())),
+            vsphere_volume: self.vsphere_volume.and(Some(Default::default())),
             ..Self::default()
         }
     }
@@ -200,6 +209,7 @@ impl Redact for PodCondition {
 impl Redact for PersistentVolume {
     fn redact(self) -> Self {
         let spec = self.spec.map(|spec| PersistentVolumeSpec {
+            access_modes: spec.access_modes,
             claim_ref: spec.claim_ref,
             host_path: spec.host_path,
             local: spec.local,

@@ -157,6 +157,8 @@ impl ConfigureFindings {
 impl Operation for ConfigureOptions {
     type Facts = ConfigureFindings;
 
+    const DRAINS_NODES: bool = true;
+
     fn command(&self) -> &'static str {
         COMMAND
     }

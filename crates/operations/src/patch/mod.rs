@@ -113,6 +113,8 @@ fn describe_etcd_risk(cx: &RunContext, waves: &[Vec<RollingTarget>]) -> Option<S
 impl Operation for PatchOptions {
     type Facts = PatchFindings;
 
+    const DRAINS_NODES: bool = true;
+
     fn refuses_new_machines(&self, _: &RunContext) -> bool {
         true
     }

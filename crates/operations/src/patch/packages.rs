@@ -11,6 +11,7 @@ use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::groups;
 use kopsrun_step_engine::tagged_playbook::vars;
 use kopsrun_step_engine::variables::KOPSRUN_RESTART_SERVICES;
+use kopsrun_steps::route::select_kube_vip;
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -123,9 +124,7 @@ async fn read_reboot_arguments(remote: &RemoteHost) -> Result<Vec<String>, Opera
         process.pid.to_string(),
     ];
 
-    // With this variable, kube-vip holds the virtual IP of the control plane.
-    let kube_vip = ProcessSelector::Variable("cp_enable=true".to_owned());
-    let holders = remote.select_processes(kube_vip, None).await?;
+    let holders = remote.select_processes(select_kube_vip(), None).await?;
     arguments.extend(holders.iter().map(|holder| holder.pid.to_string()));
     Ok(arguments)
 }

@@ -170,6 +170,8 @@ pub(crate) struct NodeReplacement {
 impl Operation for ReplaceOptions {
     type Facts = ReplaceFindings;
 
+    const DRAINS_NODES: bool = true;
+
     fn list_hosts(&self) -> Option<Vec<String>> {
         Some(self.with.iter().chain([&self.node]).cloned().collect())
     }

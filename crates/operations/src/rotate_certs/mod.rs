@@ -100,6 +100,8 @@ pub(crate) struct RotateCertsFindings {
 impl Operation for RotateCertsOptions {
     type Facts = RotateCertsFindings;
 
+    const DRAINS_NODES: bool = true;
+
     fn command(&self) -> &'static str {
         match self.goal {
             RotationGoal::Extend => "certs renew --ca",

@@ -23,6 +23,7 @@ use kopsrun_steps::provisioner::NodeProvisioner;
 use kopsrun_steps::rolling::{
     self, ChangeResult, NodeChange, RollingContext, RollingTarget, steps,
 };
+use kopsrun_steps::route::{lend_address, reclaim_address};
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -407,7 +408,30 @@ impl NodeChange for KubernetesChange {
             } else {
                 UpgradePart::Swap
             };
-            self.change_node(rollout, target, part).await
+            if target.is_control_plane {
+                lend_address(&rollout.cx, &target.host).await?;
+            }
+            let changed = self.change_node(rollout, target, part).await;
+            if changed
+                .as_ref()
+                .is_err_and(|why| self.is_refusal(target, why))
+            {
+                self.finish(rollout, target).await?;
+            }
+            changed
+        })
+    }
+
+    fn finish<'a>(
+        &'a self,
+        rollout: &'a RollingContext,
+        target: &'a RollingTarget,
+    ) -> ChangeResult<'a, ()> {
+        Box::pin(async {
+            if target.is_control_plane {
+                reclaim_address(&rollout.cx, &target.host).await?;
+            }
+            Ok(())
         })
     }
 

@@ -146,6 +146,8 @@ impl UpgradeOptions {
 impl Operation for UpgradeOptions {
     type Facts = UpgradeFindings;
 
+    const DRAINS_NODES: bool = true;
+
     fn refuses_new_machines(&self, _: &RunContext) -> bool {
         true
     }

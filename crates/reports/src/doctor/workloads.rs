@@ -9,6 +9,7 @@ use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::{quote_value, suggest_command};
 use kopsrun_step_engine::wording::list_some;
+use kopsrun_steps::waiting_taint::{WAITING_TAINT, is_waiting};
 use std::collections::BTreeSet;
 
 impl ClusterCheckup<'_> {
@@ -19,6 +20,7 @@ impl ClusterCheckup<'_> {
         let of_hosts = self.check_components(nodes);
         let of_objects = collect_all([
             check_pods(state),
+            check_drain_marks(nodes, state),
             check_webhooks(state),
             check_api_services(state),
             check_volumes(nodes, state),
@@ -52,6 +54,36 @@ fn check_pods(state: &ClusterState) -> PlanResult<Vec<DoctorFinding>> {
 
     if findings.is_empty() {
         findings.push(FindingCheck::Workloads.on_cluster(Fine, "all have their pods Ready"));
+    }
+    Ok(findings)
+}
+
+/// Finds the extra pods and the taints of a run that is at work, or was killed.
+fn check_drain_marks(nodes: &[Node], state: &ClusterState) -> PlanResult<Vec<DoctorFinding>> {
+    let again = "if no run is at work, run the interrupted command again; or";
+    let warning = |message: String| FindingCheck::Workloads.on_cluster(Warning, message);
+    let mut findings = Vec::new();
+
+    let pods = list_some(&state.workload_survey()?.detached);
+    if !pods.is_empty() {
+        let finding = warning(format!(
+            "a drain has taken these pods from their ReplicaSets: {pods}"
+        ));
+        let advice = suggest_command(
+            format!("{again}, for each of their nodes"),
+            "kopsrun node uncordon NODE",
+        );
+        findings.push(finding.advise(advice));
+    }
+
+    let waiting = list_some(nodes.iter().filter(|one| is_waiting(one)).map(node::name));
+    if !waiting.is_empty() {
+        let finding = warning(format!(
+            "these nodes have the taint of a rollout: {waiting}"
+        ));
+        findings.push(finding.advise(format!(
+            "{again}: kubectl taint nodes --all {WAITING_TAINT}-"
+        )));
     }
     Ok(findings)
 }

@@ -1,6 +1,6 @@
 //! Turns the outlook of drains into refusals and notes for the plan. No I/O.
 
-use super::DrainSettings;
+use super::{DrainSettings, list_all_of_node};
 use kopsrun_cluster::common_cause::shorten_list;
 use kopsrun_cluster::kube::Node;
 use kopsrun_facts::drain_outlook::DrainOutlook;
@@ -55,7 +55,7 @@ pub(crate) fn describe_outlook(outlook: &DrainOutlook) -> Vec<String> {
     if !outlook.interrupted.is_empty() {
         notes.push(PlanImpact::Downtime.describe(format!(
             "these have all their pods on one node, and are down while those move: {}",
-            list_some(&outlook.interrupted)
+            list_all_of_node(outlook.interrupted.iter())
         )));
     }
     notes

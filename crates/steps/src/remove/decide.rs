@@ -250,12 +250,15 @@ impl NodeRemoval<'_> {
             .and(&data)
             .finish()?;
 
+        let at_stake: NodeLosses = at_stake?;
         Ok(RemoveFacts {
             evict: survey.evict.len(),
             stay: survey.stay,
             losses: survey.refuse.iter().map(pod_label).collect(),
-            blocked: survey.blocking_budgets(budgets?).collect(),
-            at_stake: at_stake?,
+            blocked: survey
+                .blocking_budgets(budgets?, &at_stake.outlook)
+                .collect(),
+            at_stake,
             data: data?.clone(),
             ..self.identity.clone()
         })

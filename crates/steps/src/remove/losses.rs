@@ -145,18 +145,14 @@ impl NodeLosses {
             && successor.is_none()
         {
             losses.side_effects.push(drain::describe_only_node(only));
-        } else {
-            let evictions = NodeEvictions {
-                pods: &evicted,
-                stranded: &losses.stranded,
-            };
+        } else if let Some(own) = own {
             let budgets = state.budgets()?;
-            losses.outlook.add_node(&evictions, budgets, census);
-            if let Some(own) = own {
-                losses
-                    .outlook
-                    .add_broken_budgets(own, &evicted, budgets, state.now());
-            }
+            let evictions =
+                NodeEvictions::new(own, &evicted, losses.stranded, budgets, &placement, census);
+            let outlook = &mut losses.outlook;
+            outlook.add_node(&evictions, budgets, census);
+            outlook.add_broken_budgets(own, &evicted, budgets, state.now());
+            losses.stranded = evictions.stranded;
         }
         Ok(losses)
     }

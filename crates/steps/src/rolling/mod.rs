@@ -218,6 +218,15 @@ pub trait NodeChange: Send + Sync {
         target: &'a RollingTarget,
     ) -> ChangeResult<'a, ()>;
 
+    /// Ends the change of a node that is healthy again, before it returns to service.
+    fn finish<'a>(
+        &'a self,
+        _rollout: &'a RollingContext,
+        _target: &'a RollingTarget,
+    ) -> ChangeResult<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Begins the change of a cluster's only node, while its pods still run. The result says whether
     /// they must end before [`Self::apply`]. Returns `None` if they must end before any change.
     fn begin_beside_pods<'a>(
@@ -299,6 +308,9 @@ pub struct RolloutProgress {
     /// The names of the workers that were changed and verified, and not started again since.
     finished: tokio::sync::Mutex<BTreeSet<String>>,
     staging: steps::stage::LateStaging,
+    /// The nodes that will be drained and are not tainted yet, by the step suffix of their change.
+    untainted: std::sync::Mutex<BTreeMap<String, Vec<String>>>,
+    surge_turns: drain::SurgeTurns,
 }
 
 impl RollingContext {

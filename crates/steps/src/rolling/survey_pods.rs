@@ -38,7 +38,7 @@ pub fn survey_pods(
         return Ok(notes);
     }
 
-    notes.extend(survey.blocking_budgets(state.budgets()?));
+    notes.extend(survey.blocking_budgets(state.budgets()?, &leaving.outlook));
     notes.extend(drain::describe_outlook(&leaving.outlook));
     if !leaving.stranded.is_empty() {
         notes.push(PlanImpact::Downtime.describe(format!(

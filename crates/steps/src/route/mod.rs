@@ -5,11 +5,13 @@ mod decide;
 #[cfg(any(test, feature = "test-support"))]
 mod findings_for_tests;
 pub(crate) mod keepalived_peers;
+mod lend_address;
 pub mod move_endpoint;
 mod virtual_address;
 
 pub(crate) use decide::choose_endpoint;
 pub use decide::{check_movable_clients, decide};
+pub use lend_address::{lend_address, reclaim_address, select_kube_vip};
 
 use kopsrun_step_engine::PlanPart;
 use kopsrun_step_engine::RunContext;

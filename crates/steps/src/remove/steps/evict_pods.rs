@@ -44,8 +44,9 @@ async fn run(removal: &RemoveContext) -> Result<(), OperationError> {
         .check_before_drain(&removal.cx, &removal.node, &pods)
         .await?;
 
+    let turns = drain::SurgeTurns::default();
     for _ in 0..MAX_DRAIN_ATTEMPTS {
-        drain::drain(kube, &removal.node, settings, removal.cx.wait()).await?;
+        drain::drain_successors_first(&removal.cx, &removal.node, settings, &turns).await?;
         if drain::count_remaining_pods(kube, &removal.node, settings).await? == 0 {
             break;
         }

@@ -2,7 +2,7 @@
 //! service, changed, verified, and returned to service.
 
 use crate::rolling::{NodeAvailability, RollingContext, RollingTarget, names, sliding_window};
-use crate::{drain, maintenance_cordon, readiness, supervise};
+use crate::{drain, maintenance_cordon, readiness, supervise, waiting_taint};
 use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::node::api;
 use kopsrun_journal::{EventSink, RolloutPhase, RunEvent};
@@ -60,6 +60,13 @@ pub fn step(
         format!("{}: {what}", names.join(", "))
     };
 
+    let drained = targets.iter().filter(|target| target.is_node);
+    rollout
+        .lock_untainted()
+        .entry(rollout.step_suffix.clone())
+        .or_default()
+        .extend(drained.map(|target| target.name.clone()));
+
     let hosts = targets.iter().map(|target| target.host.clone()).collect();
     let wave = NodeWave {
         id: format!(
@@ -106,8 +113,28 @@ impl RollingContext {
     }
 
     async fn drain(&self, name: &str) -> Result<(), OperationError> {
-        let kube = self.cx.kube().await?;
-        drain::drain(kube, name, &self.options.drain, self.cx.wait()).await
+        self.taint_waiting_nodes(name).await?;
+        let turns = &self.progress.surge_turns;
+        drain::drain_successors_first(&self.cx, name, &self.options.drain, turns).await
+    }
+
+    fn lock_untainted(&self) -> MutexGuard<'_, BTreeMap<String, Vec<String>>> {
+        let untainted = &self.progress.untainted;
+        untainted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Taints the nodes that come after `first`, unless that is done. The taint only spares moves, so
+    /// a failure stops nothing.
+    async fn taint_waiting_nodes(&self, first: &str) -> Result<(), OperationError> {
+        let all = self.lock_untainted().remove(&self.step_suffix);
+        let later = all.iter().flatten().map(String::as_str);
+        let later: Vec<_> = later.filter(|name| *name != first).collect();
+
+        if let Err(why) = waiting_taint::set_waiting(self.cx.kube().await?, &later, true).await {
+            let warning = format!("pods may move more often: {}", why.message);
+            self.cx.warn(None, warning);
+        }
+        Ok(())
     }
 
     async fn cordon(&self, name: &str) -> Result<(), OperationError> {
@@ -391,6 +418,7 @@ impl NodeWave {
 
         self.record_phase(target, RolloutPhase::Verify);
         self.wait_until_fit(target, &ready).await?;
+        rollout.change.finish(rollout, target).await?;
         if target.is_node {
             rollout
                 .verify_pods(host, rollout.options.ready_timeout.0)
