@@ -4,11 +4,12 @@ use crate::restore_etcd::restore_context::{PAUSE, RestoreContext};
 use futures::future::try_join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::{ComponentKind, ProcessSignal};
+use kopsrun_facts::etcd::etcd_service::read_instances;
 use kopsrun_facts::etcd::inspect_member_machine::DataDirState;
 use kopsrun_facts::etcd::member_host::RestoreHost;
 use kopsrun_facts::machine::read_machine;
 use kopsrun_step_engine::step::StepDefinition;
-use kopsrun_step_engine::{OperationError, StepCheck};
+use kopsrun_step_engine::{OperationError, StepCheck, pause};
 use kopsrun_steps::supervise;
 use std::time::Duration;
 
@@ -42,8 +43,50 @@ async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
     if restore.is_rollback {
         try_join_all(remotes.iter().map(kill_api_server)).await?;
     }
-    restore.run_part_everywhere("stop").await?;
+    let members = &remotes[..restore.hosts.len()];
+    let stop = async {
+        restore.run_part_everywhere("stop").await?;
+        wait_until_stopped(restore, &remotes).await
+    };
+    // A failure to kill only costs time.
+    let hurry = async {
+        if restore.is_rollback && members.len() > 1 {
+            kill_last_member(members).await.ok();
+        }
+        std::future::pending().await
+    };
+    tokio::select! {
+        stopped = stop => stopped,
+        never = hurry => never,
+    }
+}
 
+/// Kills the member that is left when all others have exited. That is the leader, which would wait
+/// for up to 15 s to hand over to a follower. Without a quorum it has nothing more to write.
+async fn kill_last_member(members: &[RemoteHost]) -> Result<(), OperationError> {
+    loop {
+        pause("the followers to stop", PAUSE / 3).await;
+        let found = try_join_all(members.iter().map(|remote| read_instances(remote))).await?;
+        let mut running = members.iter().zip(found).filter(|(_, one)| one.may_run());
+        match (running.next(), running.next()) {
+            (Some(_), Some(_)) => {}
+            (None, _) => return Ok(()),
+            (Some((remote, instances)), None) => {
+                if let Some(process) = instances.member.and_then(|member| member.state.process) {
+                    remote
+                        .signal_process(process.pid, ProcessSignal::Kill)
+                        .await?;
+                }
+                return Ok(());
+            }
+        }
+    }
+}
+
+async fn wait_until_stopped(
+    restore: &RestoreContext,
+    remotes: &[RemoteHost],
+) -> Result<(), OperationError> {
     let probe = async || {
         try_join_all(remotes.iter().map(|remote| async move {
             supervise::stop_disabled_pods(remote, &read_machine(remote).await?).await
@@ -64,7 +107,7 @@ async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
         .wait()
         .until(
             "etcd and the control plane to stop",
-            PAUSE,
+            PAUSE / 3,
             STOP_LIMIT,
             probe,
             on_timeout,
