@@ -26,7 +26,7 @@ pub enum RestartMark {
     EtcdServers,
     /// A new list of peers for keepalived.
     KeepalivedPeers,
-    /// keepalived is stopped while the API server restarts.
+    /// keepalived is stopped while the API server restarts. The mark has the addresses that it gave up.
     KeepalivedStop,
 }
 

@@ -1,6 +1,5 @@
 //! Moves the virtual IP off a control-plane node while its API server restarts.
 
-use super::virtual_address::{FAILOVER_LIMIT, PAUSE};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::{ProcessSelector, ProcessSignal};
 use kopsrun_facts::api_route::virtual_ip::runs_keepalived;
@@ -8,8 +7,15 @@ use kopsrun_facts::host::list_addresses;
 use kopsrun_facts::restart_mark::RestartMark;
 use kopsrun_journal::EventSink;
 use kopsrun_step_engine::{OperationError, RunContext, groups};
+use std::time::Duration;
 
+const PAUSE: Duration = Duration::from_millis(250);
 const KEEPALIVED: &str = "keepalived.service";
+/// The time in which VRRP moves an address: three missed advertisements, and a bit.
+const VRRP_LIMIT: Duration = Duration::from_secs(6);
+/// A move ends the connections to the address without a word. Kubernetes' clients notice that with a
+/// ping after 30 s of silence. Until then a kube-proxy misses new pods, so no node may be drained.
+const RECONNECT_TIME: Duration = Duration::from_secs(32);
 
 /// Selects the kube-vip that holds the virtual IP of the control plane, not those of Services.
 pub fn select_kube_vip() -> ProcessSelector {
@@ -62,10 +68,14 @@ async fn stop_keepalived(
 
     let mut given_up = list_addresses(remote).await?;
     let mark = RestartMark::KeepalivedStop.path();
-    remote.write(mark, b"", ["0600", "root", "root"]).await?;
+    let rights = ["0600", "root", "root"];
+    remote.write(mark, b"", rights).await?;
     remote.control_unit("stop", KEEPALIVED).await?;
     let kept = list_addresses(remote).await?;
     given_up.retain(|address| !kept.contains(address));
+    remote
+        .write(mark, given_up.join(" ").as_bytes(), rights)
+        .await?;
 
     let probe = async || {
         let mut missing = given_up.clone();
@@ -78,8 +88,7 @@ async fn stop_keepalived(
     let on_timeout = |address| OperationError::new(format!("no other node took {address}"));
     let what = "another node to take the virtual IP";
     let wait = cx.wait().uninterruptible();
-    // The address has no holder meanwhile, so this waits less than a removal does.
-    let moved = wait.until(what, PAUSE / 4, FAILOVER_LIMIT / 5, probe, on_timeout);
+    let moved = wait.until(what, PAUSE, VRRP_LIMIT, probe, on_timeout);
     if let Err(why) = moved.await {
         let warning = format!(
             "it keeps the virtual IP during the restart: {}",
@@ -91,13 +100,29 @@ async fn stop_keepalived(
     Ok(())
 }
 
-/// Starts keepalived, if [`lend_address`] has stopped it in this or an earlier run.
+/// Starts keepalived, if [`lend_address`] has stopped it in this or an earlier run. If that takes the
+/// address back, waits until its clients have connected again.
 pub async fn reclaim_address(cx: &RunContext, host: &str) -> Result<(), OperationError> {
     let remote = cx.site.host(host).await?;
     let mark = RestartMark::KeepalivedStop;
-    if mark.is_set(&remote).await? {
-        remote.control_unit("start", KEEPALIVED).await?;
-        remote.remove(mark.path()).await?;
+    if !mark.is_set(&remote).await? {
+        return Ok(());
     }
-    Ok(())
+    let lent = mark.read(&remote).await?;
+    remote.control_unit("start", KEEPALIVED).await?;
+
+    let probe = async || {
+        let own = list_addresses(&remote).await?;
+        let is_back = lent.iter().any(|address| own.contains(address));
+        Ok(is_back.then_some(()).ok_or_else(String::new))
+    };
+    let wait = cx.wait().uninterruptible();
+    let back = wait.until("keepalived", PAUSE, VRRP_LIMIT, probe, OperationError::new);
+    if !lent.is_empty() && back.await.is_ok() {
+        let mut wait = cx
+            .wait()
+            .begin("the clients of the virtual IP to reconnect");
+        wait.pause(RECONNECT_TIME, "").await.ok();
+    }
+    Ok(remote.remove(mark.path()).await?)
 }

@@ -13,9 +13,9 @@ use kopsrun_step_engine::{OperationError, RunContext, SharedStep, StepCheck};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(super) const PAUSE: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_secs(1);
 /// The time limit of a failover. kube-vip's lease lasts 15 s, VRRP takes 4 s.
-pub(super) const FAILOVER_LIMIT: Duration = Duration::from_secs(30);
+const FAILOVER_LIMIT: Duration = Duration::from_secs(30);
 
 pub(super) struct AddressHandOver {
     pub(super) leaving: String,
