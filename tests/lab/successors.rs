@@ -13,6 +13,7 @@ const DRAIN: [&str; 4] = ["node", "drain", "node4", "--yes"];
 pub fn successor_starts_first(cluster: &KubeCluster) {
     cluster.kubectl(&["create", "namespace", "shop"]);
     run_case!(single_replicas_stay_up(cluster));
+    run_case!(a_quota_is_shared_and_a_full_zone_is_named(cluster));
     run_case!(a_killed_drain_leaves_nothing_for_long(cluster));
     run_case!(a_late_successor_is_not_awaited(cluster));
     run_case!(a_pod_without_a_possible_successor_stays(cluster));
@@ -159,6 +160,36 @@ fn single_replicas_stay_up(cluster: &KubeCluster) {
         assert!(ready < evicted, "{pods:?}");
         set_finalizers(old, Value::Null);
     }
+}
+
+fn a_quota_is_shared_and_a_full_zone_is_named(cluster: &KubeCluster) {
+    let mut deployments = ["one", "two", "apart"].map(describe_deployment);
+    deployments[1]["spec"]["replicas"] = json!(2);
+    // All nodes have the same value of this label.
+    let term = json!({ "topologyKey": "kubernetes.io/os", "labelSelector": { "matchLabels": { "app": "apart" } } });
+    deployments[2]["spec"]["template"]["spec"]["affinity"] =
+        json!({ "podAntiAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": [term] } });
+    deploy_on_node4(cluster, &deployments);
+    cluster.kubectl(&[
+        "create",
+        "pdb",
+        "two",
+        "-n=shop",
+        "--selector=app=two",
+        "--min-available=2",
+    ]);
+    cluster.kubectl(&["create", "quota", "tight", "-n=shop", "--hard=pods=6"]);
+    let counted = "--for=jsonpath={.status.used.pods}=4";
+    cluster.kubectl(&["wait", "quota/tight", "-n=shop", counted]);
+
+    let ran = cluster.0.succeed(&DRAIN);
+
+    ran.says(
+        0,
+        &["shop/apart (no node takes an extra pod: pod anti-affinity"],
+    );
+    assert!(!ran.text().contains("loses a pod"), "{ran}");
+    cluster.kubectl(&["delete", "quota/tight", "-n=shop"]);
 }
 
 fn a_killed_drain_leaves_nothing_for_long(cluster: &KubeCluster) {

@@ -125,11 +125,7 @@ impl<'a> PodPlacement<'a> {
 
     /// Returns the pods of `moving` whose successors fit on no node while the pods themselves still
     /// run on `leaving`, each with the reasons.
-    pub(crate) fn find_crowded<'p>(
-        &self,
-        moving: &'p [Pod],
-        leaving: &str,
-    ) -> Vec<(&'p Pod, String)> {
+    pub fn find_crowded<'p>(&self, moving: &'p [Pod], leaving: &str) -> Vec<(&'p Pod, String)> {
         let leaving = LeavingNode {
             name: leaving,
             returns: true,

@@ -117,7 +117,7 @@ impl PodCensus {
         Ok(census)
     }
 
-    #[cfg(any(test, feature = "test-support"))]
+    /// Returns the sums over only these pods.
     pub fn from_pods(pods: &[Pod]) -> Self {
         let mut census = Self::default();
         for pod in pods {

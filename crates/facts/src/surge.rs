@@ -100,7 +100,7 @@ pub struct PodDeployment {
     /// Its [`workload_name`].
     pub name: String,
     pub settings: SurgeSettings,
-    pub selector: Selector,
+    selector: Selector,
     /// The time for which a new pod must be Ready before it counts as available.
     pub min_ready: Duration,
 }
@@ -125,6 +125,14 @@ impl PodDeployment {
                 min_ready: Duration::from_secs(spec["minReadySeconds"].as_u64().unwrap_or(0)),
             })
         }))
+    }
+
+    /// Lists its pods, also the detached ones. `pod` is any of them.
+    pub async fn list_pods(&self, kube: &KubeClient, pod: &Pod) -> Result<Vec<Pod>, KubeError> {
+        let pods = kube.pods_beside(pod, &self.selector).await?;
+        let mut pods = pods.use_for_this_object_only();
+        pods.retain(|pod| workload_name(pod).as_ref() == Some(&self.name));
+        Ok(pods)
     }
 }
 
@@ -180,9 +188,15 @@ impl QuotaRoom {
         }
     }
 
-    /// Returns true if another pod like this one fits.
-    pub fn has_room_for(&self, pod: &Pod) -> bool {
-        self.requests.covers(resource_requests(pod)) && self.limits.covers(resource_limits(pod))
+    /// Returns true if a successor for each of these pods fits.
+    pub fn has_room_for<'a>(mut self, pods: impl IntoIterator<Item = &'a Pod>) -> bool {
+        pods.into_iter().all(|pod| {
+            let (requests, limits) = (resource_requests(pod), resource_limits(pod));
+            let fits = self.requests.covers(requests) && self.limits.covers(limits);
+            self.requests.subtract(requests);
+            self.limits.subtract(limits);
+            fits
+        })
     }
 }
 
@@ -250,7 +264,7 @@ impl SurgeRules {
             SurgeObstacle::ToleratesCordon
         } else if !around.volumes.are_shared_by_nodes(pod) {
             SurgeObstacle::Volume
-        } else if quota.is_some_and(|room| !room.has_room_for(pod)) {
+        } else if quota.is_some_and(|room| !room.has_room_for([pod])) {
             SurgeObstacle::Quota
         } else {
             return None;

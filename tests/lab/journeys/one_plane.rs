@@ -27,7 +27,7 @@ pub const TROUBLES: Journey = Journey {
     start: || start("troubles"),
     seconds: 20,
     chapters: &[
-        chapter!(successors::successor_starts_first, 110),
+        chapter!(successors::successor_starts_first, 130),
         chapter!(patch::one_worker_reboots_and_one_restarts_services, 65),
         chapter!(patch::sources_pins_and_disks_are_understood, 35),
         chapter!(healing::sick_nodes_are_healed, 110).with_outage(),

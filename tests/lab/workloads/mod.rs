@@ -241,6 +241,16 @@ fn a_fault_that_sleeps_stops_the_upgrade_at_the_first_node() {
     lab.sh("node1", "sed -i 's|--config=/missing.yaml ||' /etc/systemd/system/kube-scheduler.service; systemctl daemon-reload");
 
     cluster.kubectl(&["patch", "configmap", "shop", "-p", r#"{"data": null}"#]);
+    upgrade(60).says(
+        2,
+        &["shop can start no new pod", "CreateContainerConfigError"],
+    );
+    assert_eq!(cluster.kubelets(), [NEW, OLD, OLD, OLD].join(" "));
+    cluster.kubectl(&[
+        "annotate",
+        "deployment/shop",
+        "kopsrun.io/successor-first=false",
+    ]);
     // A second try must not take the next pod either.
     for limit in [60, 5] {
         upgrade(limit).says(

@@ -13,7 +13,7 @@ use kopsrun_cluster::kube::{
 };
 use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::surge::{PodDeployment, QuotaRoom};
-use kopsrun_facts::workloads::{describe_unready_pod, is_terminating, workload_name};
+use kopsrun_facts::workloads::{describe_unready_pod, is_terminating};
 use kopsrun_journal::EventSink;
 use kopsrun_step_engine::{OperationError, RunContext, pause};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +31,7 @@ pub struct SurgeTurns(Mutex<BTreeMap<String, Arc<Mutex<()>>>>);
 impl SurgeTurns {
     async fn take(&self, group: &SurgeGroup) -> OwnedMutexGuard<()> {
         let key = match &group.pods[0].metadata.namespace {
-            Some(namespace) if group.has_quota => namespace,
+            Some(namespace) if group.has_tight_quota => namespace,
             _ => &group.deployment.name,
         };
         let turn = Arc::clone(self.0.lock().await.entry(key.clone()).or_default());
@@ -109,10 +109,7 @@ async fn read_replicas(
     deployment: &PodDeployment,
     pod: &Pod,
 ) -> Result<ReplicaPods, KubeError> {
-    let pods = kube.pods_beside(pod, &deployment.selector).await?;
-    let mut pods = pods.use_for_this_object_only();
-    pods.retain(|pod| workload_name(pod).as_ref() == Some(&deployment.name));
-    Ok(ReplicaPods::new(pods))
+    Ok(ReplicaPods::new(deployment.list_pods(kube, pod).await?))
 }
 
 /// The work of one drain for its successors.
@@ -213,10 +210,10 @@ impl NodeSurge<'_> {
         if room == 0 && replicas.detached.is_empty() && !pods.is_empty() {
             return Ok(None);
         }
-        if group.has_quota {
+        if group.has_tight_quota {
             let quota = QuotaRoom::read(self.kube, sample).await?;
             room = room.min(usize::from(
-                quota.is_none_or(|room| room.has_room_for(sample)),
+                quota.is_none_or(|room| room.has_room_for([sample])),
             ));
         }
 
@@ -224,7 +221,7 @@ impl NodeSurge<'_> {
         for pod in &pods {
             self.kube.detach_pod(pod).await?;
         }
-        if group.has_quota && !pods.is_empty() {
+        if group.has_tight_quota && !pods.is_empty() {
             pause("the quota to count a pod", SETTLE_TIME).await;
         }
         Ok(Some(DetachedBatch {
